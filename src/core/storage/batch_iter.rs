@@ -106,7 +106,7 @@ fn parse_in_memory(bytes: &[u8]) -> Result<AnyBatch, BatchError> {
     Ok(batch)
 }
 
-/// Iterates over the batches up to `end`. An error ends the iteration.
+/// Iterates over the batches up to `end`. After an error, it stays at the batch that has failed.
 pub struct BatchIter<'a> {
     file: &'a File,
     /// Position of the next batch.
@@ -246,18 +246,21 @@ impl<'a> BatchIter<'a> {
         Some(self.read_complete())
     }
 
-    /// Returns the first `len` bytes of the last returned batch, without verifying the checksum.
-    /// Bytes that were read with the header are reused.
+    /// Returns the first `len` bytes of `last`, which must be the last returned batch. The checksum
+    /// is not verified. Bytes that were read with the header are reused.
     pub(crate) fn front(
         &mut self,
         last: &PositionedBatch,
         len: usize,
     ) -> Result<&[u8], BatchIterError> {
         let len = len.min(last.batch.size_bytes());
+
+        // `fill` reads at the current position, which is already after the batch, so step back.
         self.position = last.position;
         self.fill(len)?;
         let start = self.offset_in_chunk();
 
+        // The iteration continues after the batch.
         self.position = last.end();
         Ok(self.chunk.get(start..start + len).unwrap_or_default())
     }
@@ -278,16 +281,18 @@ impl<'a> BatchIter<'a> {
             return Err(self.error(BatchError::BadCrc));
         }
 
-        // The buffer lacks part of the batch if the file is shorter than `end`.
         self.fill(size_bytes)?;
         let start = self.offset_in_chunk();
-        match self.chunk.get(start..start + size_bytes) {
-            Some(bytes) if positioned.batch.crc_is_valid(bytes) => {
-                self.position = positioned.end();
-                Ok((positioned, bytes))
-            }
-            _ => Err(self.error(BatchError::BadCrc)),
+        let Some(bytes) = self.chunk.get(start..start + size_bytes) else {
+            // The file is shorter than `end`. The missing bytes count as damaged ones.
+            return Err(self.error(BatchError::BadCrc));
+        };
+        if !positioned.batch.crc_is_valid(bytes) {
+            return Err(self.error(BatchError::BadCrc));
         }
+
+        self.position = positioned.end();
+        Ok((positioned, bytes))
     }
 
     /// Reads a batch one chunk at a time, and returns whether its checksum is valid. Ignores the
@@ -305,13 +310,22 @@ impl<'a> BatchIter<'a> {
 
         let mut digest = Digest::new(algorithm);
         for position in (start..end).step_by(BATCH_CHUNK_BYTES) {
-            let mut part = Self::batches(self.file, position, end).with_blocking(self.blocking);
-            part.tolerates_read_errors = self.tolerates_read_errors;
-            part.fill(BATCH_CHUNK_BYTES)?;
-            digest.update(&part.chunk);
+            digest.update(&self.read_separate_chunk(position, end)?);
         }
 
         Ok(digest.finalize() == u64::from(expected_crc))
+    }
+
+    /// Reads up to [`BATCH_CHUNK_BYTES`] of `position..end`. It uses a second iterator with the
+    /// same settings, so that the position and the buffer of this one do not change.
+    fn read_separate_chunk(&self, position: u64, end: u64) -> Result<Vec<u8>, BatchIterError> {
+        let mut reader = Self {
+            blocking: self.blocking,
+            tolerates_read_errors: self.tolerates_read_errors,
+            ..Self::batches(self.file, position, end)
+        };
+        reader.fill(BATCH_CHUNK_BYTES)?;
+        Ok(reader.chunk)
     }
 
     /// Moves to the end of the damaged range that starts at the current position, if there is one.

@@ -143,9 +143,11 @@ impl EpochCache {
         Ok(())
     }
 
-    /// Replaces all entries that start before `offsets.end` by `starts`, and writes the file.
-    /// Epochs that end before `offsets.start` are dropped, and the first remaining one starts there
-    /// at the earliest. A full disk is not an error: the next flush then writes the file.
+    /// Rebuilds the cache from `starts`, the epochs of the records at `offsets`, and writes the
+    /// file.
+    ///
+    /// The cache then begins no earlier than `offsets.start`. Of the old entries, only those from
+    /// `offsets.end` on remain. A full disk is not an error: the next flush then writes the file.
     pub fn replace(&mut self, offsets: Range<i64>, starts: Vec<EpochStart>) -> Result<()> {
         let old = std::mem::take(&mut self.entries);
         let later = old.iter().filter(|entry| entry.start_offset >= offsets.end);
@@ -208,25 +210,25 @@ impl EpochCache {
     /// Like [`Self::truncate_from_start`], in memory only. Returns whether the entries have
     /// changed.
     fn drop_from_start(&mut self, offset: i64) -> bool {
-        // `floor` is the epoch that contains `offset`. Without one, all epochs start later and
-        // stay.
+        // The entries before the epoch that contains `offset` are dropped. If there is no such
+        // epoch, all epochs start later and stay.
         let is_at_or_before = |entry: &EpochStart| entry.start_offset <= offset;
-        let Some(floor) = self.entries.iter().rposition(is_at_or_before) else {
+        let Some(dropped_count) = self.entries.iter().rposition(is_at_or_before) else {
             return false;
         };
 
         let entries = Arc::make_mut(&mut self.entries);
-        entries.drain(..floor);
-        // The count begins at the first entry, so it shrinks by the number of dropped entries.
-        self.persisted_count = self.persisted_count.saturating_sub(floor);
+        entries.drain(..dropped_count);
+        self.persisted_count = self.persisted_count.saturating_sub(dropped_count);
 
+        let mut has_changed = dropped_count > 0;
         if let Some(first) = entries.first_mut()
             && first.start_offset < offset
         {
             first.start_offset = offset;
-            return true;
+            has_changed = true;
         }
-        floor > 0
+        has_changed
     }
 
     /// Appends an entry. First removes the conflicting entries, whose epoch or start offset is at
@@ -284,7 +286,13 @@ impl EpochCache {
 }
 
 /// Returns `entries` with `starts` in place of the epochs for `offsets`. The epochs of the result
-/// may decrease.
+/// may decrease. For example, with entries written as `epoch@start_offset`:
+///
+/// ```text
+/// entries   1@0         3@20   4@50
+/// starts        1@10  2@15             for the offsets 10..30
+/// result    1@0       2@15  3@30  4@50
+/// ```
 fn splice_epochs(
     entries: &[EpochStart],
     offsets: Range<i64>,
@@ -295,8 +303,8 @@ fn splice_epochs(
         .filter(|entry| entry.start_offset < offsets.start);
     let mut spliced: Vec<EpochStart> = before.chain(starts).copied().collect();
 
-    // The epoch of the record at `offsets.end` starts there or earlier, so `after` omits it. It
-    // needs a new entry if it is greater than the epochs in `starts`.
+    // The record directly after the range keeps its epoch. If `starts` does not reach that epoch,
+    // the epoch now starts with this record.
     if let Some(epoch) = epoch_of(entries, offsets.end)
         && starts.last().is_none_or(|last| epoch > last.epoch)
     {

@@ -247,15 +247,14 @@ impl BatchHeader {
 
     pub fn encode(&self) -> [u8; HEADER_BYTES] {
         let mut out = [0; HEADER_BYTES];
-        let mut unwritten = out.as_mut_slice();
-        let mut put = |bytes: &[u8]| {
-            // The fields add up to HEADER_BYTES, which a test checks.
-            if let Some((field, rest)) =
-                std::mem::take(&mut unwritten).split_at_mut_checked(bytes.len())
-            {
-                field.copy_from_slice(bytes);
-                unwritten = rest;
+        let mut position = 0;
+        let mut put = |field: &[u8]| {
+            let end = position + field.len();
+            // The range always exists: the fields add up to `HEADER_BYTES`, which a test checks.
+            if let Some(target) = out.get_mut(position..end) {
+                target.copy_from_slice(field);
             }
+            position = end;
         };
 
         put(&self.base_offset.to_be_bytes());
@@ -354,29 +353,40 @@ mod tests {
         }
     }
 
+    /// Adds a byte to the state of a CRC-32C, one bit at a time.
+    fn update_bitwise_crc(state: u32, byte: u8) -> u32 {
+        const REVERSED_POLYNOMIAL: u32 = 0x82f6_3b78;
+
+        let mut state = state ^ u32::from(byte);
+        for _ in 0..8 {
+            let is_low_bit_set = state & 1 == 1;
+            state >>= 1;
+            if is_low_bit_set {
+                state ^= REVERSED_POLYNOMIAL;
+            }
+        }
+        state
+    }
+
     /// Compares with a bitwise implementation for many lengths, because the optimized code has
     /// different branches for them.
     #[test]
     fn the_checksum_is_crc32c_whatever_the_length() {
+        // Pseudorandom bytes from Knuth's multiplicative hash.
         let bytes: Vec<u8> = (0u32..20_000)
             .map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8)
             .collect();
 
-        let mut expected = u32::MAX;
+        let mut state = u32::MAX;
         for (len, byte) in bytes.iter().enumerate() {
+            // Check all short lengths, and a sample of the long ones.
             if len < 2000 || len % 997 == 0 {
-                assert_eq!(
-                    crc_fast::crc32_iscsi(&bytes[..len]),
-                    !expected,
-                    "{len} bytes"
-                );
+                assert_eq!(crc_fast::crc32_iscsi(&bytes[..len]), !state, "{len} bytes");
             }
-            expected ^= u32::from(*byte);
-            for _ in 0..8 {
-                expected = expected >> 1 ^ (0x82f6_3b78 & 0u32.wrapping_sub(expected & 1));
-            }
+            state = update_bitwise_crc(state, *byte);
         }
 
+        // The standard check value of CRC-32C.
         assert_eq!(crc_fast::crc32_iscsi(b"123456789"), 0xe306_9283);
     }
 

@@ -5,7 +5,11 @@
 //!
 //! A small compressed batch can expand to many megabytes. The scanner can therefore *pause* after a
 //! given number of bytes, so that the caller can finish the batch where it does not delay other
-//! connections. The *body* of a record is everything after its length field.
+//! connections. It pauses in two situations:
+//!
+//! - Between two records, once it has read that many bytes.
+//! - After the length field of a record, if the slow path would have to decompress beyond that many
+//!   bytes to read its *body*, which is everything after the length field.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -34,7 +38,7 @@ pub(crate) struct Scanner<R, const IS_LIMITED: bool> {
     /// Number of bytes after which the scanner pauses, so that the caller can continue on another
     /// thread.
     pause_at: usize,
-    /// Size of the current record, if the scanner has read its length field but not its body.
+    /// Size of the next body, if the scanner has paused after its length field.
     pending_body_bytes: Option<usize>,
 }
 
@@ -46,8 +50,8 @@ impl<R: BufRead> Scanner<R, false> {
 }
 
 impl<R: BufRead> Scanner<R, true> {
-    /// Creates a scanner that pauses before a record that would exceed `pause_at` bytes. It rejects
-    /// a record larger than `body_bytes_max` without reading it.
+    /// Creates a scanner that pauses after about `pause_at` bytes. It rejects a record larger than
+    /// `body_bytes_max` without reading it.
     pub fn limited(stream: R, pause_at: usize, body_bytes_max: usize) -> Self {
         Self::new(stream, pause_at, body_bytes_max)
     }
@@ -64,33 +68,35 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
         }
     }
 
-    /// Returns the next record, or `None` if `pause_at` is reached.
+    /// Returns the next record, or `None` if the scanner pauses.
     #[inline]
     pub fn next_record(&mut self) -> Result<Option<ScannedRecord>, BatchError> {
         if self.read_bytes >= self.pause_at {
             return Ok(None);
         }
 
-        if self.pending_body_bytes.is_none() {
-            let mut available = self
-                .stream
-                .fill_buf()
-                .map_err(|error| stream_error(&error))?;
-            if IS_LIMITED {
-                // Show the fast path at most `body_bytes_max` bytes. A record that may exceed the
-                // limit then appears incomplete, and the slow path checks its size.
-                available = available.get(..self.body_bytes_max).unwrap_or(available);
-            }
-
-            if let Some((record, rest)) = scan_buffered_record(available) {
-                let size_bytes = available.len() - rest.len();
-                self.stream.consume(size_bytes);
-                self.read_bytes += size_bytes;
-                return Ok(Some(record));
-            }
+        // The fast path needs the length field, which a pause inside the record has consumed.
+        if self.pending_body_bytes.is_some() {
+            return self.next_record_slow();
         }
 
-        self.next_record_slow()
+        let mut buffered = self
+            .stream
+            .fill_buf()
+            .map_err(|error| stream_error(&error))?;
+        if IS_LIMITED {
+            // The fast path does not check the size limit, so it only gets that many bytes. A
+            // larger record then goes to the slow path, which rejects it.
+            buffered = buffered.get(..self.body_bytes_max).unwrap_or(buffered);
+        }
+
+        let Some((record, rest)) = scan_buffered_record(buffered) else {
+            return self.next_record_slow();
+        };
+        let record_bytes = buffered.len() - rest.len();
+        self.stream.consume(record_bytes);
+        self.read_bytes += record_bytes;
+        Ok(Some(record))
     }
 
     /// Returns the number of bytes of all records read so far.
@@ -124,17 +130,16 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
     /// Reads the length field of a record, and checks it against the size limit.
     fn read_length(&mut self) -> Result<usize, BatchError> {
         let mut length_field = FieldReader::new(&mut self.stream, VARINT_BYTES_MAX as usize);
-        let size_bytes =
+        let body_bytes =
             usize::try_from(length_field.varint()?).map_err(|_| BatchError::NegativeLength)?;
 
-        let max_bytes = self.body_bytes_max;
-        if size_bytes > max_bytes {
+        if body_bytes > self.body_bytes_max {
             return Err(BatchError::RecordTooLarge {
-                size_bytes,
-                max_bytes,
+                size_bytes: body_bytes,
+                max_bytes: self.body_bytes_max,
             });
         }
-        Ok(size_bytes)
+        Ok(body_bytes)
     }
 
     /// Returns whether the stream ends after the last record.
@@ -296,7 +301,10 @@ fn scan_buffered_record(bytes: &[u8]) -> Option<(ScannedRecord, &[u8])> {
     rest.is_empty().then_some((record, after_record))
 }
 
-/// Skips a nullable field. Returns whether it is not null, and the rest.
+// The functions below are the fast path's counterparts of the methods of `FieldReader`. Each
+// returns its value and the remaining bytes, or `None` if the field is incomplete or invalid.
+
+/// Skips a nullable field. Its value is false for null.
 #[inline(always)]
 fn skip_nullable(bytes: &[u8]) -> Option<(bool, &[u8])> {
     let (len, rest) = varint(bytes)?;
@@ -357,20 +365,24 @@ mod tests {
 
     fn scan(stream: impl BufRead, pause_at: usize) -> Vec<Result<ScannedRecord, BatchError>> {
         let mut scanner = Scanner::limited(stream, pause_at, usize::MAX);
-        let mut found = Vec::new();
-        while found.last().is_none_or(Result::is_ok) && found.len() < 100 {
-            match scanner.next_record().transpose() {
-                Some(record) => found.push(record),
-                None => scanner.resume(),
+        let mut results = Vec::new();
+        loop {
+            match scanner.next_record() {
+                Ok(Some(record)) => results.push(Ok(record)),
+                Ok(None) => scanner.resume(),
+                // The end of the stream is an error too, so the loop always ends here.
+                Err(error) => {
+                    results.push(Err(error));
+                    return results;
+                }
             }
         }
-        found
     }
 
     proptest! {
         /// The scanner returns the same records and errors for any buffer size and any `pause_at`.
         #[test]
-        fn where_the_buffer_cuts_and_the_pause_is_does_not_matter(
+        fn results_do_not_depend_on_buffer_size_or_pause(
             bytes in proptest::collection::vec(prop_oneof![0u8..12, any::<u8>()], 0..200),
             capacity in 1usize..40,
             pause_at in 0usize..250,

@@ -253,6 +253,7 @@ fn check_header(
         )));
     }
 
+    // The log detects duplicates of an idempotent producer by their sequence numbers.
     if header.has_producer_id() && header.base_sequence < 0 {
         return Err(ValidationError::InvalidHeader(format!(
             "sequence number {} is not one, and producer id {} needs one",
@@ -413,9 +414,9 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> RecordChecker<'a, R, IS_LIMITED> {
 
         if self.rules.compact && !record.has_key {
             self.rejected.add(index, MISSING_KEY.into());
-        } else if !self.timestamps.accept(timestamp) {
+        } else if let Err(error) = self.timestamps.check(timestamp) {
             self.rejected.has_bad_timestamp = true;
-            self.rejected.add(index, self.timestamps.error(timestamp));
+            self.rejected.add(index, error.to_string());
         }
 
         self.summary.is_sequential &= record.offset_delta == index;
@@ -425,50 +426,60 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> RecordChecker<'a, R, IS_LIMITED> {
 
 /// Accepted timestamps of a batch.
 struct TimestampRules {
-    /// Accepted range of timestamps, or `None` if the topic uses LogAppendTime.
-    range: Option<(i64, i64)>,
+    /// Whether the topic uses CreateTime, and so stores the timestamps of the producer.
+    uses_create_time: bool,
+    earliest_ms: i64,
+    latest_ms: i64,
     /// Whether the batch claims LogAppendTime, which only the broker may set.
     claims_log_append_time: bool,
 }
 
 impl TimestampRules {
     fn new(header: &BatchHeader, rules: &ValidationRules, now_ms: i64) -> Self {
-        let earliest = now_ms.saturating_sub(rules.before_max_ms);
-        let latest = now_ms.saturating_add(rules.after_max_ms);
         Self {
-            range: (rules.timestamp_type == TimestampType::CreateTime)
-                .then_some((earliest, latest)),
+            uses_create_time: rules.timestamp_type == TimestampType::CreateTime,
+            earliest_ms: now_ms.saturating_sub(rules.before_max_ms),
+            latest_ms: now_ms.saturating_add(rules.after_max_ms),
             claims_log_append_time: header.timestamp_type() == TimestampType::LogAppendTime,
         }
     }
 
-    /// Returns whether a record may have `timestamp`. The two cases are those of Apache Kafka.
-    ///
-    /// If the topic uses CreateTime and the record has a timestamp, only the range counts: a claim
-    /// of LogAppendTime is tolerated, and `validate` clears it. If the topic uses LogAppendTime or
-    /// the record has no timestamp, there is no range to check, and only that claim is rejected.
+    /// Checks the timestamp of a record, with the rules of Apache Kafka.
     #[inline]
-    fn accept(&self, timestamp: i64) -> bool {
-        match self.range {
-            Some((earliest, latest)) if timestamp != NO_TIMESTAMP => {
-                earliest <= timestamp && timestamp <= latest
+    fn check(&self, timestamp: i64) -> Result<(), TimestampError> {
+        if self.uses_create_time && timestamp != NO_TIMESTAMP {
+            if timestamp < self.earliest_ms || timestamp > self.latest_ms {
+                return Err(TimestampError::OutOfRange {
+                    timestamp,
+                    earliest_ms: self.earliest_ms,
+                    latest_ms: self.latest_ms,
+                });
             }
-            _ => !self.claims_log_append_time,
+            // Kafka tolerates a claim of LogAppendTime in this case. `validate` clears it.
+            return Ok(());
         }
-    }
 
-    /// Error message for a rejected timestamp.
-    fn error(&self, timestamp: i64) -> String {
-        match self.range {
-            Some((earliest, latest)) if timestamp != NO_TIMESTAMP => {
-                format!(
-                    "Timestamp {timestamp} is out of range. The timestamp should be within \
-                     [{earliest}, {latest}]"
-                )
-            }
-            _ => "a producer may not set the timestamp type to LogAppendTime".into(),
+        if self.claims_log_append_time {
+            return Err(TimestampError::ClaimsLogAppendTime);
         }
+        Ok(())
     }
+}
+
+/// Reason for rejecting the timestamp of a record.
+#[derive(Debug, thiserror::Error)]
+enum TimestampError {
+    #[error(
+        "Timestamp {timestamp} is out of range. The timestamp should be within \
+         [{earliest_ms}, {latest_ms}]"
+    )]
+    OutOfRange {
+        timestamp: i64,
+        earliest_ms: i64,
+        latest_ms: i64,
+    },
+    #[error("a producer may not set the timestamp type to LogAppendTime")]
+    ClaimsLogAppendTime,
 }
 
 /// The invalid records of a batch.
@@ -729,7 +740,7 @@ mod tests {
     fn long_validations_are_passed_to_long_work() {
         const QUICK_BYTES: usize = 100_000;
         let value = vec![7; QUICK_BYTES / 4];
-        let of_records = |codec, count: usize, value_bytes: usize| {
+        let batch_with = |codec, count: usize, value_bytes: usize| {
             let mut builder = BatchBuilder::new(BatchOptions {
                 codec,
                 ..BatchOptions::default()
@@ -741,25 +752,34 @@ mod tests {
         };
 
         for codec in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
-            // One and two batches of three quarters of the limit, many small records, and one large
-            // record. The last number is the expected number of calls of `LongWork::run`.
-            for (count, value_bytes, batches, long) in [
-                (3, value.len() - 10, 1, 0),
-                (3, value.len() - 10, 2, 1),
-                (QUICK_BYTES / 50, 100, 1, 1),
-                (5, value.len(), 1, 1),
-            ] {
-                let sent = of_records(codec, count, value_bytes);
+            let count_long_work = |sent: &Bytes, batch_count: usize| {
                 let counter = LongWorkCounter::default();
                 let mut budget = WorkBudget::new(QUICK_BYTES, &counter);
-
-                for _ in 0..batches {
+                for _ in 0..batch_count {
                     let valid =
                         super::validate(sent.clone(), &rules(), NOW_MS, &mut budget).unwrap();
-                    assert_eq!(whole(&valid), sent);
+                    assert_eq!(whole(&valid), *sent);
                 }
-                assert_eq!(counter.0.get(), long, "{codec:?} {count} x {value_bytes}");
-            }
+                counter.0.get()
+            };
+
+            let three_quarters_of_budget = batch_with(codec, 3, value.len() - 10);
+            assert_eq!(
+                count_long_work(&three_quarters_of_budget, 1),
+                0,
+                "{codec:?}"
+            );
+            assert_eq!(
+                count_long_work(&three_quarters_of_budget, 2),
+                1,
+                "{codec:?}"
+            );
+
+            let many_small_records = batch_with(codec, QUICK_BYTES / 50, 100);
+            assert_eq!(count_long_work(&many_small_records, 1), 1, "{codec:?}");
+
+            let few_large_records = batch_with(codec, 5, value.len());
+            assert_eq!(count_long_work(&few_large_records, 1), 1, "{codec:?}");
         }
 
         // Recompression exceeds the limit with less data than decompression.
@@ -771,7 +791,7 @@ mod tests {
             let counter = LongWorkCounter::default();
             let mut budget = WorkBudget::new(QUICK_BYTES, &counter);
             super::validate(
-                of_records(Codec::None, count, 1000),
+                batch_with(Codec::None, count, 1000),
                 &zstd,
                 NOW_MS,
                 &mut budget,
@@ -797,7 +817,7 @@ mod tests {
     }
 
     #[test]
-    fn incomplete_trailing_batches_are_rejected() {
+    fn an_incomplete_trailing_batch_is_ignored() {
         let good = batch(Codec::None, &[NOW_MS]);
         let expected = validate(good.clone(), &rules(), NOW_MS).unwrap();
 

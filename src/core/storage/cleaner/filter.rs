@@ -68,7 +68,7 @@ pub(super) struct Filter<'a> {
     pub now_ms: i64,
     pub delete_retention_ms: i64,
     /// Whether tombstones and markers are retained beyond their delete horizon, because a follower
-    /// that is catching up still needs them (decision 26).
+    /// that is catching up still needs them.
     pub retains_expired: bool,
 
     /// A batch that ends at the high watermark is retained at least as an empty batch. Otherwise,
@@ -139,9 +139,10 @@ impl Filter<'_> {
             return self.remove_all_records(header);
         }
 
-        let keeps_tombstones = header
-            .delete_horizon_ms()
-            .is_none_or(|horizon_ms| !self.is_expired(horizon_ms));
+        let keeps_tombstones = match header.delete_horizon_ms() {
+            Some(horizon_ms) => !self.is_expired(horizon_ms),
+            None => true,
+        };
         let records = PlainRecords::of(header, bytes, DECOMPRESSED_BATCH_BYTES_MAX)?;
         let mut selection = Selection::default();
         records.visit(|record| {
@@ -151,16 +152,15 @@ impl Filter<'_> {
             return self.remove_all_records(header);
         }
 
-        let lacks_horizon =
-            selection.has_retained_tombstone && header.delete_horizon_ms().is_none();
-        let new_horizon_ms = if !lacks_horizon {
-            None
-        } else if header.last_offset() >= self.first_dirty {
-            Some(self.new_horizon_ms())
-        } else {
-            self.postpone_horizon(header);
-            None
-        };
+        let mut new_horizon_ms = None;
+        if selection.has_retained_tombstone && header.delete_horizon_ms().is_none() {
+            let is_dirty = header.last_offset() >= self.first_dirty;
+            if is_dirty {
+                new_horizon_ms = Some(self.new_horizon_ms());
+            } else {
+                self.start_next_compaction_at(header.base_offset);
+            }
+        }
 
         if selection.retains_all() && new_horizon_ms.is_none() {
             return Ok(BatchRetention::Keep);
@@ -171,15 +171,15 @@ impl Filter<'_> {
         Ok(BatchRetention::Replace(new_bytes))
     }
 
-    /// Makes the next compaction start at a batch before `first_dirty` whose tombstone has no
-    /// delete horizon.
+    /// Makes the next compaction start at `offset` or earlier.
     ///
-    /// The batch counts as compacted, but a compaction would have given it a horizon. So the
-    /// cleaner checkpoint is too high, and older records of the key may remain. This compaction
-    /// cannot remove them, because its offset map starts at `first_dirty`. It must not set a
-    /// horizon either: if the tombstone expired, the deleted key would return.
-    fn postpone_horizon(&mut self, header: &BatchHeader) {
-        self.cleaned_to = self.cleaned_to.min(header.base_offset);
+    /// This is needed for a tombstone in the clean part of the log that has no delete horizon. Any
+    /// compaction would have set one, so the cleaner checkpoint is too high, and older records of
+    /// the key may remain. This compaction cannot remove them, because its offset map starts at
+    /// `first_dirty`. It must not set the horizon either: once the tombstone had expired, the
+    /// deleted key would return.
+    fn start_next_compaction_at(&mut self, offset: i64) {
+        self.cleaned_to = self.cleaned_to.min(offset);
     }
 
     fn filter_control(

@@ -8,6 +8,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -21,7 +22,7 @@ use crate::batch::{AnyBatch, BatchError, control, visit_records};
 use crate::batch_iter::BatchIter;
 use crate::error::{CleanError, StorageError};
 use crate::log::read::aborted_txns;
-use crate::log::{Log, Output};
+use crate::log::{LastRecord, Log, Output};
 use crate::offset_map::OffsetMap;
 use crate::reads::Blocking;
 use crate::segment::{Segment, Segments, index_of};
@@ -113,32 +114,40 @@ impl<'a> LogCompaction<'a> {
     /// groups compacted.
     pub fn run(mut self) -> Result<Cleaned, CleanError> {
         let map = self.build_offset_map()?;
-        let cleaned_to = map
+        let map_end = map
             .latest_offset()
             .map_or(self.dirty.start, |latest| latest + 1);
-        // The map has not covered a single offset, so repeating the compaction would make no
-        // progress.
-        if cleaned_to <= self.dirty.start {
+        // If the map covers no offset at all, repeating the compaction would make no progress.
+        if map_end <= self.dirty.start {
             return Err(CleanError::BufferTooSmall(self.memory.dedupe_buffer_bytes));
         }
+
         self.result.first_dirty = self.dirty.start;
-        self.result.cleaned_to = cleaned_to;
+        // The second pass may still lower this offset: see `Filter::cleaned_to`.
+        self.result.cleaned_to = map_end;
 
         // Older producer snapshots may list open transactions whose markers are about to be
         // removed. A recovery from such a snapshot would leave these transactions open forever.
         self.log.remove_snapshots_before(self.dirty.end)?;
 
+        self.rewrite_segments(&map, map_end)?;
+        Ok(self.result)
+    }
+
+    /// Runs the second pass over the segments that start before `map_end`.
+    fn rewrite_segments(&mut self, map: &OffsetMap, map_end: i64) -> Result<(), CleanError> {
         let groups = plan::group(
-            &self.segments_in(0, cleaned_to),
+            &self.segments_in(0, map_end),
             self.dirty.end,
             &self.log.config(),
         );
+        // This needs the clean segments, which the loop removes from `self.segments`.
         let legacy_horizon_ms = self.legacy_horizon_ms()?;
         let mut transactions = TransactionTracker::default();
 
         for group in groups {
-            if let Err(error) = self.clean_group(&group, &map, legacy_horizon_ms, &mut transactions)
-            {
+            let outcome = self.clean_group(&group, map, legacy_horizon_ms, &mut transactions);
+            if let Err(error) = outcome {
                 let base_offset = group.first().map_or(0, |first| first.base_offset());
                 Output::discard(self.log, base_offset);
                 return Err(self.classify_error(error, &group));
@@ -146,10 +155,10 @@ impl<'a> LogCompaction<'a> {
 
             // Release the finished segments now. A replaced segment keeps its disk space as long as
             // it is referenced.
-            self.segments = Arc::new(self.segments.iter().skip(group.len()).cloned().collect());
+            let unfinished = self.segments.iter().skip(group.len()).cloned().collect();
+            self.segments = Arc::new(unfinished);
         }
-
-        Ok(self.result)
+        Ok(())
     }
 
     /// Returns the error to report for a failure while `segments` were processed.
@@ -300,18 +309,7 @@ impl<'a> LogCompaction<'a> {
         )?;
 
         let last_records = self.log.last_records();
-        let mut filter = Filter {
-            map,
-            last_records: &last_records,
-            now_ms: self.now_ms,
-            delete_retention_ms: self.log.config().delete_retention_ms,
-            retains_expired: self.log.retains_tombstones(self.now_ms),
-            high_watermark: self.log.high_watermark(),
-            keeps_legacy_tombstones: true,
-            segment_base: base_offset,
-            first_dirty: self.dirty.start,
-            cleaned_to: self.result.cleaned_to,
-        };
+        let mut filter = self.new_filter(map, &last_records, base_offset);
 
         // Combining segments is a change even if no record is removed.
         let mut is_changed = group.len() > 1;
@@ -322,22 +320,45 @@ impl<'a> LogCompaction<'a> {
         self.result.cleaned_to = filter.cleaned_to;
 
         if !is_changed {
+            // The output equals the original segment, so delete it and keep the original.
             self.result.bytes_written += output.bytes_written();
-            // No record was removed, so keep the original segment.
             drop(output);
-            return Ok(Output::remove(self.log, base_offset)?);
+            Output::remove(self.log, base_offset)?;
+            return Ok(());
         }
-
         self.result.bytes_written += output.finish(last)?;
-        if !filter.retains_expired && self.log.retains_tombstones(self.now_ms) {
-            // A follower has started to catch up while this group was compacted. It needs the
-            // expired tombstones and markers, which the output may lack, so the old segments must
-            // stay.
+
+        // A follower may have started to catch up while this group was compacted. It needs the
+        // expired tombstones and markers, so the old segments must stay if the output lacks them.
+        let may_lack_expired = !filter.retains_expired;
+        if may_lack_expired && self.log.retains_tombstones(self.now_ms) {
             return Err(CleanError::Aborted);
         }
 
         self.log
             .exchange_segments(group, &[base_offset], self.truncations, self.now_ms)
+    }
+
+    /// Creates the filter for the group that starts at `base_offset`.
+    fn new_filter<'filter>(
+        &self,
+        map: &'filter OffsetMap,
+        last_records: &'filter HashMap<i64, LastRecord>,
+        base_offset: i64,
+    ) -> Filter<'filter> {
+        Filter {
+            map,
+            last_records,
+            now_ms: self.now_ms,
+            delete_retention_ms: self.log.config().delete_retention_ms,
+            retains_expired: self.log.retains_tombstones(self.now_ms),
+            high_watermark: self.log.high_watermark(),
+            // `clean_group` sets this for each segment.
+            keeps_legacy_tombstones: true,
+            segment_base: base_offset,
+            first_dirty: self.dirty.start,
+            cleaned_to: self.result.cleaned_to,
+        }
     }
 
     /// Compacts a segment. Returns true if the output differs from the input.

@@ -5,9 +5,13 @@
 //!      |   compacted       |   to be compacted  |  active segment, open transactions, too recent
 //!      [  segs  ][  segs  ][ segs ][ segs ][ ...]
 //! ```
+//!
+//! The *clean* part of a log has been compacted before, and the *dirty* part has not. A compaction
+//! processes the *cleanable* range: the dirty part up to the first uncleanable offset.
 
 #![deny(clippy::indexing_slicing)]
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::config::LogConfig;
@@ -25,6 +29,7 @@ pub struct Cleanable {
     pub first_uncleanable: i64,
     /// Dirty bytes divided by all bytes that the compaction would read.
     pub ratio: f64,
+    /// Size of the segments that overlap the range.
     pub cleanable_bytes: u64,
     /// Time by which the oldest record exceeds `max.compaction.lag.ms`.
     pub overdue_ms: i64,
@@ -43,32 +48,24 @@ impl Cleanable {
         let first_uncleanable =
             first_uncleanable_offset(log, &segments, first_dirty, &config, now_ms)?;
 
-        // A segment that contains the first dirty offset after its base offset counts as both clean
-        // and dirty.
-        let is_clean = |segment: &&Arc<Segment>| segment.base_offset() < first_dirty;
-        let dirty_bases = floor_base(&segments, first_dirty)..first_uncleanable;
-        let is_dirty = |segment: &&Arc<Segment>| dirty_bases.contains(&segment.base_offset());
+        // If the range starts in the middle of a segment, that segment is in both lists.
+        let clean_segments = segments
+            .iter()
+            .filter(|segment| segment.base_offset() < first_dirty);
+        let cleanable_segments = overlapping(&segments, first_dirty..first_uncleanable);
 
-        let cleaned_bytes = total_size_bytes(segments.iter().filter(is_clean));
-        let cleanable_bytes = if first_uncleanable > first_dirty {
-            total_size_bytes(segments.iter().filter(is_dirty))
-        } else {
-            0
-        };
-        let ratio = match cleaned_bytes + cleanable_bytes {
+        let clean_bytes = total_size_bytes(clean_segments);
+        let cleanable_bytes = total_size_bytes(cleanable_segments.iter().copied());
+        let ratio = match clean_bytes + cleanable_bytes {
             0 => 0.0,
             total_bytes => cleanable_bytes as f64 / total_bytes as f64,
         };
 
-        // `i64::MAX` is the default and means no limit, so the timestamps need not be read.
-        let mut overdue_ms = 0;
-        if config.max_compaction_lag_ms < i64::MAX
-            && cleanable_bytes > 0
-            && let Some(oldest_ms) = oldest_first_timestamp(segments.iter().filter(is_dirty))?
-        {
-            let age_ms = now_ms.saturating_sub(oldest_ms);
-            overdue_ms = age_ms.saturating_sub(config.max_compaction_lag_ms).max(0);
-        }
+        let overdue_ms = if cleanable_bytes > 0 {
+            time_beyond_max_lag_ms(&cleanable_segments, &config, now_ms)?
+        } else {
+            0
+        };
 
         Ok(Self {
             first_dirty,
@@ -134,6 +131,38 @@ fn floor_base(segments: &Segments, offset: i64) -> i64 {
     floor.map_or(offset, |segment| segment.base_offset())
 }
 
+/// Returns the segments that overlap `offsets`.
+fn overlapping(segments: &Segments, offsets: Range<i64>) -> Vec<&Arc<Segment>> {
+    if offsets.is_empty() {
+        return Vec::new();
+    }
+
+    let base_offsets = floor_base(segments, offsets.start)..offsets.end;
+    segments
+        .iter()
+        .filter(|segment| base_offsets.contains(&segment.base_offset()))
+        .collect()
+}
+
+/// Returns the time by which the oldest record of `segments` exceeds `max.compaction.lag.ms`, or 0
+/// if it does not.
+fn time_beyond_max_lag_ms(
+    segments: &[&Arc<Segment>],
+    config: &LogConfig,
+    now_ms: i64,
+) -> Result<i64> {
+    // `i64::MAX` is the default and means no limit, so the timestamps need not be read.
+    if config.max_compaction_lag_ms == i64::MAX {
+        return Ok(0);
+    }
+    let Some(oldest_ms) = oldest_first_timestamp(segments.iter().copied())? else {
+        return Ok(0);
+    };
+
+    let age_ms = now_ms.saturating_sub(oldest_ms);
+    Ok(age_ms.saturating_sub(config.max_compaction_lag_ms).max(0))
+}
+
 fn total_size_bytes<'a>(segments: impl Iterator<Item = &'a Arc<Segment>>) -> u64 {
     segments.map(|segment| segment.size_bytes()).sum()
 }
@@ -155,7 +184,8 @@ fn oldest_first_timestamp<'a>(
     Ok(oldest)
 }
 
-/// Groups consecutive segments that can be combined into one. The last one ends at or before `end`.
+/// Divides `segments` into groups of consecutive segments, each of which fits into one new segment.
+/// `end` is an upper bound for the end offset of the last segment.
 pub(super) fn group(
     segments: &[Arc<Segment>],
     end: i64,
@@ -170,17 +200,15 @@ pub(super) fn group(
             .map_or(end, |next| next.base_offset());
         let extended_sizes = group_sizes.plus(segment);
 
-        match groups.last_mut() {
-            Some(group)
-                if extended_sizes.fits(config) && fits_index(group, segment, segment_end) =>
-            {
-                group.push(Arc::clone(segment));
-                group_sizes = extended_sizes;
-            }
-            _ => {
-                groups.push(vec![Arc::clone(segment)]);
-                group_sizes = Sizes::default().plus(segment);
-            }
+        if let Some(group) = groups.last_mut()
+            && extended_sizes.fits(config)
+            && fits_index(group, segment, segment_end)
+        {
+            group.push(Arc::clone(segment));
+            group_sizes = extended_sizes;
+        } else {
+            groups.push(vec![Arc::clone(segment)]);
+            group_sizes = Sizes::default().plus(segment);
         }
     }
 

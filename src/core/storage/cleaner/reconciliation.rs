@@ -1,4 +1,5 @@
-//! Removes the records that the leader no longer has from the log of a follower (decision 26).
+//! Removes the records that the leader no longer has from the log of a follower (decision 26 in
+//! `docs/decisions`).
 //!
 //! Suppose that a follower has a record, and is then offline for longer than `delete.retention.ms`.
 //! Meanwhile, the leader receives a tombstone for the key, and compacts away both the record and
@@ -19,7 +20,7 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::filter::{BatchRetention, convert_legacy};
 use super::log_compaction::unreadable;
-use crate::batch::{self, AnyBatch, BatchError, rewrite};
+use crate::batch::{self, AnyBatch, BatchError, Record, rewrite};
 use crate::batch_iter::BatchIter;
 use crate::error::{CleanError, StorageError};
 use crate::log::{Log, Output};
@@ -29,31 +30,7 @@ use crate::segment::Segment;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// State of one pass over the log.
-struct Reconciliation<'a, I: Iterator> {
-    log: &'a Log,
-    /// The offsets that the leader still has, in ascending order.
-    leader_offsets: Peekable<I>,
-    /// Last offset of the last remaining transactional batch of each producer.
-    last_txn_offsets: HashMap<i64, i64>,
-    /// Number of truncations of the log at the start. A later truncation cancels the replacement.
-    truncations: u64,
-    now_ms: i64,
-}
-
 impl Log {
-    /// Returns the timestamp of the newest record, but at most the time of the last write. `None`
-    /// without records. Blocks.
-    pub fn newest_record_ms(&self) -> Result<Option<i64>, StorageError> {
-        let segments = self.segments();
-        let Some(last) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else {
-            return Ok(None);
-        };
-
-        let newest_ms = last.newest_ms(Blocking::Allowed)?;
-        Ok(Some(newest_ms.min(last.modified_ms()?)))
-    }
-
     /// Removes all data records whose offsets are not in `retained`. Blocks.
     ///
     /// `retained` must ascend. Its last value must be `i64::MAX`, which distinguishes a complete
@@ -65,14 +42,16 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), CleanError> {
         // The claim keeps the cleaner threads away from the log until this function returns.
-        let claim = self.cleaning().claim_for_repair();
-        if self.is_closed() || claim.is_none() {
+        let Some(_claim) = self.cleaning().claim_for_repair() else {
+            return Err(CleanError::Aborted);
+        };
+        if self.is_closed() {
             return Err(CleanError::Aborted);
         }
 
         let mut pass = Reconciliation {
             log: self,
-            leader_offsets: retained.peekable(),
+            leader_offsets: LeaderOffsets(retained.peekable()),
             last_txn_offsets: HashMap::new(),
             truncations: self.truncations(),
             now_ms,
@@ -83,6 +62,55 @@ impl Log {
         let end = self.log_end_offset();
         self.rewrite_before(end, || pass.run(end))
     }
+
+    /// Returns the timestamp of the newest record, but at most the time of the last write. `None`
+    /// without records. Blocks.
+    pub fn newest_record_ms(&self) -> Result<Option<i64>, StorageError> {
+        let segments = self.segments();
+        let Some(last) = segments.iter().rfind(|segment| segment.size_bytes() > 0) else {
+            return Ok(None);
+        };
+
+        let newest_ms = last.newest_ms(Blocking::Allowed)?;
+        Ok(Some(newest_ms.min(last.modified_ms()?)))
+    }
+}
+
+/// The offsets that the leader still has, in ascending order. A complete list ends with `i64::MAX`.
+struct LeaderOffsets<I: Iterator>(Peekable<I>);
+
+impl<I: Iterator<Item = i64>> LeaderOffsets<I> {
+    /// Removes the records that the leader lacks, and consumes the offsets below those of
+    /// `records`.
+    fn remove_unlisted(&mut self, records: &mut Vec<Record>) {
+        records.retain(|record| {
+            self.skip_below(record.offset);
+            self.0.peek() == Some(&record.offset)
+        });
+    }
+
+    fn skip_below(&mut self, offset: i64) {
+        while self.0.peek().is_some_and(|next| *next < offset) {
+            self.0.next();
+        }
+    }
+
+    /// Returns whether the list has ended early. A complete list never ends, because no record is
+    /// above its last value.
+    fn is_interrupted(&mut self) -> bool {
+        self.0.peek().is_none()
+    }
+}
+
+/// State of one pass over the log.
+struct Reconciliation<'a, I: Iterator> {
+    log: &'a Log,
+    leader_offsets: LeaderOffsets<I>,
+    /// Last offset of the last remaining transactional batch, by producer id.
+    last_txn_offsets: HashMap<i64, i64>,
+    /// Number of truncations of the log at the start. A later truncation cancels the replacement.
+    truncations: u64,
+    now_ms: i64,
 }
 
 impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
@@ -124,8 +152,9 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
                 .filter_batch(batch, bytes, segment.base_offset())
                 .map_err(|error| unreadable(segment, batch, &error))?;
 
-            // If the offsets of the leader have ended early, it is unknown which records it has.
-            if self.leader_offsets.peek().is_none() {
+            // If the list has ended within this batch, `retention` may drop records that the leader
+            // still has, so it must not be applied.
+            if self.leader_offsets.is_interrupted() {
                 return Err(CleanError::Aborted);
             }
 
@@ -170,7 +199,7 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
         let mut records =
             batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?.collect::<Result<Vec<_>, _>>()?;
         let original_count = records.len();
-        records.retain(|record| self.advance_to(record.offset) == Some(record.offset));
+        self.leader_offsets.remove_unlisted(&mut records);
         if records.is_empty() {
             return Ok(BatchRetention::Drop);
         }
@@ -191,11 +220,5 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
             }
             AnyBatch::Legacy(header) => convert_legacy(header, records, segment_base),
         }
-    }
-
-    /// Consumes the offsets of the leader below `offset`, and returns the next one.
-    fn advance_to(&mut self, offset: i64) -> Option<i64> {
-        while self.leader_offsets.next_if(|next| *next < offset).is_some() {}
-        self.leader_offsets.peek().copied()
     }
 }

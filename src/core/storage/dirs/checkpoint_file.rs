@@ -73,8 +73,15 @@ impl CheckpointFile {
 
     /// Returns whether the entry for `log` is above its current offset.
     pub(super) fn is_too_high(&self, log: &Log) -> bool {
-        // `None` is less than any offset, so an entry is also too high if the log needs none.
-        self.entries.get(log.topic_partition()).copied() > (self.offset_of)(log)
+        let Some(&stored_offset) = self.entries.get(log.topic_partition()) else {
+            return false;
+        };
+
+        match (self.offset_of)(log) {
+            Some(current_offset) => stored_offset > current_offset,
+            // The log should have no entry at all.
+            None => true,
+        }
     }
 
     /// Writes the offsets of the logs in the directory `dir_id`, unless the file already has them.
@@ -85,48 +92,62 @@ impl CheckpointFile {
         promoting: &Promoting,
         logs: &Logs,
     ) -> Result<()> {
-        // A promoted log is first added to `logs`, and then removed from `promoting`. If `logs`
-        // were read first, both steps could happen between the two reads, and the file would lack
-        // the log.
+        // Read `promoting` before `logs`. A promotion first adds its log to `logs`, and then
+        // removes it from `promoting`, so the opposite order could miss the log in both.
         let promoting: Vec<_> = promoting.lock().values().cloned().collect();
+        let Some(offsets) = self.offsets_to_write(dir_id, &promoting, logs) else {
+            return Ok(());
+        };
+
+        let result = checkpoints::write_offsets(disk, &disk.root().join(self.name), &offsets);
+        self.is_written = result.is_ok();
+        match &result {
+            Ok(()) => self.entries = offsets,
+            // The file now has either its old or its new content.
+            Err(error) if error.is_transient() => self.raise_entries(offsets),
+            // The directory has been unmounted, deleted or made inaccessible. Appends to open
+            // segments would not notice that, so the directory is taken offline here.
+            Err(error) => disk.go_offline(error),
+        }
+        result
+    }
+
+    /// Returns the current offsets of the logs in the directory `dir_id`, or `None` if the file
+    /// already has them.
+    fn offsets_to_write(
+        &self,
+        dir_id: Uuid,
+        promoting: &[Arc<Log>],
+        logs: &Logs,
+    ) -> Option<Offsets> {
         let logs = logs.read();
         let current = logs
             .values()
-            .chain(&promoting)
+            .chain(promoting)
             .filter(|log| log.dir_id() == dir_id)
             .filter_map(|log| Some((log.topic_partition(), (self.offset_of)(log)?)));
 
-        let previous = self
+        // Compare the iterators, so that an unchanged file costs no copy of its entries.
+        let stored = self
             .entries
             .iter()
             .map(|(partition, offset)| (partition, *offset));
-        if self.is_written && current.clone().eq(previous) {
-            return Ok(());
+        if self.is_written && current.clone().eq(stored) {
+            return None;
         }
 
         let offsets: Offsets = current
             .map(|(partition, offset)| (partition.clone(), offset))
             .collect();
-        // Release the list of logs before waiting for the disk.
-        drop(logs);
+        Some(offsets)
+    }
 
-        let written = checkpoints::write_offsets(disk, &disk.root().join(self.name), &offsets);
-        self.is_written = written.is_ok();
-        match &written {
-            Ok(()) => self.entries = offsets,
-            // The file now has either its old or its new content, so remember the higher of each
-            // entry.
-            Err(error) if error.is_transient() => {
-                for (partition, offset) in offsets {
-                    let entry = self.entries.entry(partition).or_insert(offset);
-                    *entry = offset.max(*entry);
-                }
-            }
-            // The directory has been unmounted, deleted or made inaccessible. Appends to open
-            // segments would still succeed.
-            Err(error) => disk.go_offline(error),
+    /// Merges `offsets` into the entries, and keeps the higher offset of each partition.
+    fn raise_entries(&mut self, offsets: Offsets) {
+        for (partition, offset) in offsets {
+            let entry = self.entries.entry(partition).or_insert(offset);
+            *entry = offset.max(*entry);
         }
-        written
     }
 }
 
@@ -137,14 +158,15 @@ impl CheckpointFile {
 /// storage, where the oldest segments are only remote.
 fn checkpointed_log_start(log: &Log) -> Option<i64> {
     let log_start = log.log_start_offset();
-    let first_base_offset = || {
-        log.segments()
-            .first()
-            .map_or(0, |first| first.base_offset())
-    };
 
-    // The test for 0 only saves loading the segment list.
-    let is_above_first_base = log_start > 0 && log_start > first_base_offset();
+    // No base offset is negative, so the segment list need not be loaded for a log start of 0.
+    let is_above_first_base = log_start > 0 && log_start > first_base_offset(log);
     let needs_entry = is_above_first_base || log.config().remote.is_some();
     needs_entry.then_some(log_start)
+}
+
+fn first_base_offset(log: &Log) -> i64 {
+    log.segments()
+        .first()
+        .map_or(0, |first| first.base_offset())
 }

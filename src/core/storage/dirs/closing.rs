@@ -92,10 +92,10 @@ impl LogDirs {
         if unsynced.len() < SYNC_ALL_FROM {
             in_parallel(&unsynced, CLOSE_THREADS, |log| log.sync_sealed())?;
         } else {
-            in_parallel(&unsynced, CLOSE_THREADS, |log| log.prepare_sync_of_all())?;
+            in_parallel(&unsynced, CLOSE_THREADS, |log| log.prepare_disk_sync())?;
             dir.disk().sync_all()?;
             for log in &unsynced {
-                log.mark_all_synced();
+                log.mark_synced_and_release();
             }
         }
 

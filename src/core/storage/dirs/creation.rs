@@ -59,7 +59,7 @@ impl LogDirs {
 
     /// Creates an empty log in the directory `wanted`. Without one, selects an online directory
     /// that is not cordoned: the preferred one, or the one with the fewest logs among those with
-    /// enough free space.
+    /// enough free space. If the selected directory fails during the creation, selects another one.
     pub fn create_log(
         &self,
         partition: &TopicPartition,
@@ -72,22 +72,19 @@ impl LogDirs {
 
         loop {
             let dir = self.choose_dir(wanted, preferred)?;
-            let error = match self.create_log_in(&dir, partition, topic_id, config.clone(), now_ms)
-            {
+            match self.create_log_in(&dir, partition, topic_id, config.clone(), now_ms) {
                 Ok(log) => return Ok(log),
-                Err(error) => error,
-            };
-
-            // If the failure has taken the directory offline, try another one.
-            if dir.is_offline() && is_unassigned(wanted) {
-                continue;
+                // The loop ends, because `choose_dir` skips this directory from now on.
+                Err(_) if dir.is_offline() && is_unassigned(wanted) => continue,
+                Err(error) => {
+                    // If disk space, file descriptors or memory are exhausted, the caller may try
+                    // again.
+                    if error.is_transient() {
+                        remove_unfinished(&dir, partition);
+                    }
+                    return Err(error);
+                }
             }
-
-            // If disk space, file descriptors or memory are exhausted, the caller may try again.
-            if error.is_transient() {
-                remove_unfinished(&dir, partition);
-            }
-            return Err(error);
         }
     }
 
@@ -195,37 +192,47 @@ impl LogDirs {
             return Ok(Arc::clone(dir));
         }
 
-        // The metadata names a directory that this node does not know. That may be an offline one,
-        // whose id could not be read.
-        if !is_unassigned(wanted)
-            && let Some(dir) = self.dirs.iter().find(|dir| dir.is_offline())
-        {
-            // The log may exist in the offline directory, so do not create an empty one in its
-            // place.
+        // If the metadata assigns a directory that this node does not know, that may be an offline
+        // one whose id could not be read. The log may exist there, so do not create an empty one.
+        let is_wanted_unknown = !is_unassigned(wanted);
+        if is_wanted_unknown && let Some(dir) = self.dirs.iter().find(|dir| dir.is_offline()) {
             return Err(StorageError::Offline(dir.path().to_path_buf()));
         }
 
-        // The lowest rank wins. A cordoned directory is used if there is no other: the controller
-        // may have assigned the partition before it knew that all directories are cordoned.
-        let rank = |dir: &&Arc<LogDir>| {
-            (
-                dir.is_cordoned(),
-                Some(dir.id()) != preferred,
-                Fullness::of(dir.path()),
-                dir.log_count.load(Ordering::Relaxed),
-            )
-        };
         self.dirs
             .iter()
             .filter(|dir| !dir.is_offline())
-            .min_by_key(rank)
+            .min_by_key(|dir| Rank::of(dir, preferred))
             .cloned()
             .ok_or_else(|| StorageError::Directory("no log directory is online".to_owned()))
     }
 }
 
-/// How full a file system is, from the best to the worst. This ranks before the number of logs, so
-/// with finer steps all new logs would go to the emptiest directory.
+/// The directory with the lowest rank receives a new log. The fields are compared in this order,
+/// and false is lower than true.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    /// A cordoned directory is still used if there is no other: the controller may have assigned
+    /// the partition before it knew that all directories are cordoned.
+    is_cordoned: bool,
+    is_other_than_preferred: bool,
+    fullness: Fullness,
+    log_count: isize,
+}
+
+impl Rank {
+    fn of(dir: &LogDir, preferred: Option<Uuid>) -> Self {
+        Self {
+            is_cordoned: dir.is_cordoned(),
+            is_other_than_preferred: Some(dir.id()) != preferred,
+            fullness: Fullness::of(dir.path()),
+            log_count: dir.log_count.load(Ordering::Relaxed),
+        }
+    }
+}
+
+/// How full a file system is, from the best to the worst. The steps are coarse on purpose, so that
+/// most directories are equal in this respect and the number of logs decides.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fullness {
     /// At least 10 % are free, or the space is unknown.
@@ -255,7 +262,9 @@ impl Fullness {
 /// another log directory. Needs no file descriptor, and never removes records.
 fn remove_unfinished(dir: &LogDir, partition: &TopicPartition) {
     let path = dir.path().join(partition.to_string());
-    // If this fails, the next start removes a directory without a topic id.
+
+    // Errors are ignored, because the next start also removes unfinished directories that have no
+    // topic id.
     for name in [
         partition_metadata::FILE_NAME,
         partition_metadata::TEMPORARY_NAME,
@@ -338,11 +347,9 @@ mod tests {
             other
         );
 
-        for may_lie_there in [failing, ids::DIRECTORY_LOST] {
-            assert!(matches!(
-                create(1, may_lie_there),
-                Err(StorageError::Offline(_))
-            ));
+        // With these assignments, the log may already exist in the failed directory.
+        for wanted in [failing, ids::DIRECTORY_LOST] {
+            assert!(matches!(create(1, wanted), Err(StorageError::Offline(_))));
         }
     }
 

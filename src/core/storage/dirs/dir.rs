@@ -160,8 +160,7 @@ impl LogDir {
         }
 
         let run = self.last_run.as_ref()?;
-        // `is_proof` rules out that a backup was restored over the files since the crash.
-        let has_all_writes = run.is_proof() && !self.is_offline();
+        let has_all_writes = run.is_untouched() && !self.is_offline();
         has_all_writes.then(|| run.broker_epoch())
     }
 

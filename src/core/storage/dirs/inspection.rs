@@ -37,7 +37,7 @@ impl Inspection {
             let metadata = read_dir_identity(metadata_dir, true)?;
             check_identities(&dirs, metadata.as_ref().map(|dir| dir.identity()))?;
         }
-        LogDirs::check_location(&dirs, metadata_dir)?;
+        LogDirs::check_metadata_location_in(&dirs, metadata_dir)?;
 
         Ok(Self { dirs })
     }

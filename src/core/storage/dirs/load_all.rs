@@ -19,7 +19,7 @@ use crate::config::LogConfig;
 use crate::disk::Durability;
 use crate::error::{Result, StorageError};
 use crate::log::Log;
-use crate::log::load::Checkpointed;
+use crate::log::load::{Checkpointed, LogIdentity};
 use crate::names::{PartitionDirName, suffixed_dir_name};
 use crate::partition_dir::PartitionDir;
 use crate::partition_metadata;
@@ -30,8 +30,8 @@ pub struct LoadOptions<'a> {
     pub threads_per_dir: usize,
     pub now_ms: i64,
     pub config_of: &'a (dyn Fn(&TopicPartition) -> Arc<LogConfig> + Sync),
-    /// Returns whether a partition does not exist in the cluster with this topic id (`None` if the
-    /// directory contains no id). Stray partitions are renamed to `-stray`.
+    /// Returns whether the cluster lacks a partition with this name and the topic id of its
+    /// directory. This decides about the directories for which there is no `assignment`.
     pub is_stray: &'a (dyn Fn(&TopicPartition, Option<Uuid>) -> bool + Sync),
     /// Returns the assignment of a partition to this node, if there is one. Also receives the topic
     /// id in the directory.
@@ -86,7 +86,7 @@ impl LogDirs {
             return Ok(());
         }
 
-        let partitions = self.classify_dirs(dir, options)?;
+        let partitions = self.prepare_partition_dirs(dir, options)?;
         let stored = DirCheckpoints::read(dir)?;
         if !stored.clean_shutdown && !partitions.is_empty() {
             tracing::info!(
@@ -113,9 +113,9 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Returns the partition directories to load, and schedules the removal of those marked as
-    /// deleted.
-    fn classify_dirs(
+    /// Finishes the deletions and moves that the previous process has left, and returns the
+    /// partition directories to load.
+    fn prepare_partition_dirs(
         &self,
         dir: &LogDir,
         options: &LoadOptions<'_>,
@@ -170,32 +170,8 @@ impl LogDirs {
             Identified::Stray(topic_id) => return rename_stray(dir, partition, path, topic_id),
         };
 
-        // The process may have crashed before it synced a new directory. A power failure could then
-        // still lose it.
-        let may_be_new = !checkpointed.clean_shutdown && checkpointed.recovery_point == 0;
-        let disk = Arc::clone(dir.disk());
-        let partition_dir = if may_be_new {
-            PartitionDir::new_unsynced(disk, path)
-        } else {
-            PartitionDir::new(disk, path)
-        };
-
         let identity = dir.log_identity(partition, topic_id);
-        let config = (options.config_of)(partition);
-        let log = self.open_log(
-            partition_dir,
-            identity,
-            config,
-            checkpointed,
-            options.now_ms,
-        )?;
-        if let Some(other) = self.register_log(&log) {
-            return Err(in_two_directories(partition, &other.path(), path));
-        }
-
-        if may_be_new {
-            self.deferred_io.sync_dir_later(&log);
-        }
+        let log = self.open_and_register(dir, identity, path, checkpointed, options)?;
 
         // A checkpoint entry is above the log end if the process has crashed after a truncation, or
         // a power failure has removed records. It must be lowered before the log reuses these
@@ -208,6 +184,48 @@ impl LogDirs {
             drop_unrepairable_damage(&log, checkpointed.high_watermark, options)?;
         }
         Ok(())
+    }
+
+    /// Recovers the log in `path`, and adds it to the list of logs. Fails if another log directory
+    /// has the same partition.
+    fn open_and_register(
+        &self,
+        dir: &LogDir,
+        identity: LogIdentity,
+        path: &Path,
+        checkpointed: Checkpointed,
+        options: &LoadOptions<'_>,
+    ) -> Result<Arc<Log>> {
+        // The previous process may have created the partition directory and crashed before its
+        // sync. Such a directory is synced like a new one, so that a power failure cannot lose it.
+        let needs_dir_sync = !checkpointed.clean_shutdown && checkpointed.recovery_point == 0;
+        let disk = Arc::clone(dir.disk());
+        let partition_dir = if needs_dir_sync {
+            PartitionDir::new_unsynced(disk, path)
+        } else {
+            PartitionDir::new(disk, path)
+        };
+
+        let config = (options.config_of)(&identity.topic_partition);
+        let log = self.open_log(
+            partition_dir,
+            identity,
+            config,
+            checkpointed,
+            options.now_ms,
+        )?;
+        if let Some(other) = self.register_log(&log) {
+            return Err(in_two_directories(
+                log.topic_partition(),
+                &other.path(),
+                path,
+            ));
+        }
+
+        if needs_dir_sync {
+            self.deferred_io.sync_dir_later(&log);
+        }
+        Ok(log)
     }
 }
 
@@ -320,40 +338,48 @@ pub(super) fn identify(
     recovery_point: i64,
     options: &LoadOptions<'_>,
 ) -> Result<Identified> {
-    let topic_id = match partition_metadata::read(path) {
-        Ok(topic_id) => topic_id,
+    let stored_id = match partition_metadata::read(path) {
+        Ok(stored_id) => stored_id,
         Err(StorageError::Corrupt { .. }) => None,
         Err(error) => return Err(error),
     };
 
-    let valid_topic_id = topic_id.filter(|id| !(options.is_stray)(partition, Some(*id)));
-    let Some(assigned) = (options.assignment)(partition, topic_id) else {
-        return Ok(match valid_topic_id {
-            Some(topic_id) => Identified::Replica(topic_id),
-            None => Identified::Stray(topic_id),
-        });
-    };
+    let exists_in_cluster = stored_id.is_some() && !(options.is_stray)(partition, stored_id);
+    let assignment = (options.assignment)(partition, stored_id);
 
-    if topic_id == Some(assigned.topic_id) {
-        return Ok(Identified::Replica(assigned.topic_id));
+    match (assignment, stored_id) {
+        (Some(assignment), _) => identify_assigned(path, stored_id, &assignment, recovery_point),
+        (None, Some(topic_id)) if exists_in_cluster => Ok(Identified::Replica(topic_id)),
+        (None, _) => Ok(Identified::Stray(stored_id)),
     }
-    // At least half of the characters of the id match, which the random id of another topic never
-    // does.
-    if partition_metadata::resembles(path, assigned.topic_id) {
-        return Ok(Identified::Damaged(assigned.topic_id));
+}
+
+/// Identifies the directory of a partition that is assigned to this node. `stored_id` is the topic
+/// id in its `partition.metadata`.
+fn identify_assigned(
+    path: &Path,
+    stored_id: Option<Uuid>,
+    assignment: &Assignment,
+    recovery_point: i64,
+) -> Result<Identified> {
+    if stored_id == Some(assignment.topic_id) {
+        return Ok(Identified::Replica(assignment.topic_id));
+    }
+    if partition_metadata::resembles(path, assignment.topic_id) {
+        return Ok(Identified::Damaged(assignment.topic_id));
     }
 
-    // The partition is assigned to this node, but the directory has another topic id or none.
-    // Treating it as stray means that an empty log takes its place. If the directory may have the
-    // only copy of durable records, the start fails instead.
+    // The directory has another topic id or none. If it is treated as stray, an empty log takes its
+    // place, so the start fails instead if that could lose durable records.
     //
-    // `partition.metadata` is synced before any record. So if the file has never reached the disk,
-    // and the recovery point is 0, no record was promised to be durable.
-    let may_be_synced = recovery_point > 0 || !partition_metadata::is_unwritten(path);
-    if !assigned.is_replaceable && may_be_synced && has_records(path)? {
-        return Err(lost_topic_id(path, assigned.topic_id));
+    // `partition.metadata` is synced before any record. A log was therefore never synced if that
+    // file has not reached the disk and the recovery point is 0.
+    let was_never_synced = recovery_point <= 0 && partition_metadata::is_unwritten(path);
+    let is_safe_to_replace = assignment.is_replaceable || was_never_synced || !has_records(path)?;
+    if !is_safe_to_replace {
+        return Err(lost_topic_id(path, assignment.topic_id));
     }
-    Ok(Identified::Stray(topic_id))
+    Ok(Identified::Stray(stored_id))
 }
 
 /// Returns whether a partition directory has a segment that is not empty.

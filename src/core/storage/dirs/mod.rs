@@ -96,59 +96,50 @@ pub struct LogDirs {
 
 impl LogDirs {
     /// Locks the directories and checks that they belong to the same node, and to `identity` if
-    /// given.
+    /// given. Fails if any directory cannot be opened.
     pub fn open(paths: &[PathBuf], identity: Option<&ClusterIdentity>) -> Result<Self> {
         Self::open_on(paths, identity, |path| Disk::new(path))
     }
 
-    /// Like [`LogDirs::open`], with disks prepared by a test.
+    /// Like [`LogDirs::open`], but the caller creates the disks, for example to inject faults.
     pub fn open_on(
         paths: &[PathBuf],
         identity: Option<&ClusterIdentity>,
-        disk: impl Fn(&PathBuf) -> Disk,
+        new_disk: impl Fn(&PathBuf) -> Disk,
     ) -> Result<Self> {
-        Self::open_where(paths, identity, disk, |_| true)
+        let is_needed = |_: &Path| true;
+        Self::open_dirs(paths, identity, new_disk, is_needed)
     }
 
-    /// Like [`LogDirs::open_on`], for a broker, which can run without failed directories as long as
-    /// one is available. A directory with an invalid `meta.properties` counts as failed. Fails if
-    /// the directory `needed` is not available.
+    /// Opens the directories of a broker, which can run as long as one of them is available. Fails
+    /// if the directory `needed` is not available.
     pub fn open_available(
         paths: &[PathBuf],
         needed: Option<&Path>,
-        disk: impl Fn(&PathBuf) -> Disk,
+        new_disk: impl Fn(&PathBuf) -> Disk,
     ) -> Result<Self> {
-        Self::open_where(paths, None, disk, |path| Some(path) == needed)
+        let is_needed = |path: &Path| Some(path) == needed;
+        Self::open_dirs(paths, None, new_disk, is_needed)
     }
 
-    /// Opens all directories. One that is unreadable or damaged is taken offline, unless
-    /// `is_needed` returns true for it.
-    fn open_where(
+    /// Opens all directories. One that is unreadable, or has an invalid `meta.properties`, is taken
+    /// offline. If `is_needed` returns true for it, the whole call fails instead.
+    fn open_dirs(
         paths: &[PathBuf],
         identity: Option<&ClusterIdentity>,
-        disk: impl Fn(&PathBuf) -> Disk,
+        new_disk: impl Fn(&PathBuf) -> Disk,
         is_needed: impl Fn(&Path) -> bool,
     ) -> Result<Self> {
         let logs = Arc::<Logs>::default();
 
-        let mut opened = Vec::new();
+        let mut outcomes = Vec::new();
         for path in paths {
-            let disk = disk(path);
-            disk.on_exhausted(release_idle(&logs));
-            let disk = Arc::new(disk);
-
-            match LogDir::open(disk.clone(), is_needed(path)) {
-                Ok(dir) => opened.push(Ok(Arc::new(dir))),
-                Err(error @ (StorageError::Io { .. } | StorageError::Corrupt { .. }))
-                    if !is_needed(path) =>
-                {
-                    opened.push(Err((disk, error)));
-                }
-                Err(error) => return Err(error),
-            }
+            let disk = new_disk(path);
+            disk.on_exhausted(idle_file_closer(&logs));
+            outcomes.push(OpenOutcome::open(Arc::new(disk), is_needed(path))?);
         }
 
-        let dirs = with_failed(opened)?;
+        let dirs = take_failed_dirs_offline(outcomes)?;
         check_identities(&dirs, identity)?;
 
         Ok(Self {
@@ -232,33 +223,33 @@ impl LogDirs {
             .write()
             .insert(log.topic_partition().clone(), Arc::clone(log));
 
-        self.adjust_log_count(log, 1);
+        self.on_logs_changed(log.dir_id(), 1);
         if let Some(replaced) = &replaced {
-            self.adjust_log_count(replaced, -1);
+            self.on_logs_changed(replaced.dir_id(), -1);
         }
         replaced
     }
 
-    fn unregister(&self, partition: &TopicPartition) {
+    fn unregister_log(&self, partition: &TopicPartition) {
         if let Some(log) = self.logs.write().remove(partition) {
-            self.adjust_log_count(&log, -1);
+            self.on_logs_changed(log.dir_id(), -1);
         }
     }
 
-    /// Adds `change` to the number of logs in the directory of `log`. The cached lists of logs
-    /// (`Subset`) and the checkpoint of the high watermarks are then outdated, and are marked as
-    /// such.
-    fn adjust_log_count(&self, log: &Log, change: isize) {
-        if let Some(dir) = self.dir(log.dir_id()) {
-            dir.log_count.fetch_add(change, Ordering::Relaxed);
+    /// Updates everything that depends on the set of logs in a directory, after one was added or
+    /// removed.
+    fn on_logs_changed(&self, dir_id: Uuid, count_change: isize) {
+        if let Some(dir) = self.dir(dir_id) {
+            dir.log_count.fetch_add(count_change, Ordering::Relaxed);
+            // This invalidates each `Subset`.
             dir.disk().log_changes.increment_revision();
-            dir.disk().log_changes.set_new_high_watermarks();
+            dir.request_high_watermark_checkpoint();
         }
     }
 
     /// Returns the log of a partition if it exists and has this topic id, and applies `config` to
     /// it.
-    pub fn load(
+    pub fn get_and_configure(
         &self,
         partition: &TopicPartition,
         topic_id: Uuid,
@@ -275,10 +266,11 @@ impl LogDirs {
     /// order of `log.dirs` has changed. Otherwise an empty metadata log would be created, and all
     /// partitions would be treated as stray.
     pub fn check_metadata_location(&self, expected: &Path) -> Result<()> {
-        Self::check_location(&self.dirs, expected)
+        Self::check_metadata_location_in(&self.dirs, expected)
     }
 
-    fn check_location(dirs: &[Arc<LogDir>], expected: &Path) -> Result<()> {
+    /// Like [`Self::check_metadata_location`], for an [`Inspection`], which has no `LogDirs`.
+    fn check_metadata_location_in(dirs: &[Arc<LogDir>], expected: &Path) -> Result<()> {
         let name = TopicPartition::new(ottla_base::ids::METADATA_TOPIC, 0).to_string();
         let is_elsewhere =
             |dir: &&Arc<LogDir>| dir.path() != expected && dir.path().join(&name).exists();
@@ -296,14 +288,14 @@ impl LogDirs {
     /// Closes the files of all logs that are not being written to. They are opened again when they
     /// are needed.
     pub fn close_idle_files(&self) {
-        release_idle(&self.logs)();
+        close_idle_files_of(&self.logs);
     }
 
     /// Makes `disk` close the idle files of these logs when it runs out of file descriptors. Used
     /// for a separate `metadata.log.dir`, because the descriptor limit applies to the whole
     /// process.
     pub fn share_descriptors_with(&self, disk: Disk) -> Disk {
-        disk.on_exhausted(release_idle(&self.logs));
+        disk.on_exhausted(idle_file_closer(&self.logs));
         disk
     }
 
@@ -359,7 +351,7 @@ impl LogDirs {
     /// Rejects further appends to a log, and removes it from the list.
     fn retire(&self, log: &Log) {
         log.close_for_appends();
-        self.unregister(log.topic_partition());
+        self.unregister_log(log.topic_partition());
     }
 }
 
@@ -384,54 +376,84 @@ fn in_parallel<T: Sync>(
     }
 }
 
-/// Returns a callback for the case that the file descriptor limit is reached. It closes the files
-/// of all logs that are not being written to.
-fn release_idle(logs: &Arc<Logs>) -> impl Fn() + Send + Sync + use<> {
+/// Returns the callback with which a disk frees file descriptors when their limit is reached.
+fn idle_file_closer(logs: &Arc<Logs>) -> impl Fn() + Send + Sync + use<> {
+    // The logs own the disk, so a strong reference would form a cycle.
     let logs = Arc::downgrade(logs);
     move || {
-        let Some(logs) = logs.upgrade() else {
-            return;
-        };
-
-        // Do not block on the list of logs: the thread that has locked it may be waiting for a file
-        // descriptor.
-        let Some(locked) = logs.try_read() else {
-            return;
-        };
-        // Copy the list, because closing a file may wait for the disk, and heartbeats read the
-        // list.
-        let copied: Vec<_> = locked.values().cloned().collect();
-        drop(locked);
-
-        tracing::debug!(
-            logs = copied.len(),
-            "open file limit reached; closing idle segment files"
-        );
-        for log in &copied {
-            log.release_if_idle();
+        if let Some(logs) = logs.upgrade() {
+            close_idle_files_of(&logs);
         }
     }
 }
 
-/// An opened log directory, or the disk that could not be opened and its error.
-type Opened = std::result::Result<Arc<LogDir>, (Arc<Disk>, StorageError)>;
+/// Closes the files of all logs that are not being written to.
+fn close_idle_files_of(logs: &Logs) {
+    // Do not block on the list of logs: the thread that has locked it may be waiting for a file
+    // descriptor.
+    let Some(locked) = logs.try_read() else {
+        return;
+    };
+    // Copy the list, because closing a file may wait for the disk, and heartbeats read the list.
+    let copied: Vec<_> = locked.values().cloned().collect();
+    drop(locked);
+
+    tracing::debug!(
+        logs = copied.len(),
+        "open file limit reached; closing idle segment files"
+    );
+    for log in &copied {
+        log.release_if_idle();
+    }
+}
+
+/// The result of opening one log directory, if the process can continue with it.
+enum OpenOutcome {
+    Opened(Arc<LogDir>),
+    Failed {
+        disk: Arc<Disk>,
+        cause: StorageError,
+    },
+}
+
+impl OpenOutcome {
+    /// Opens a directory. A disk error or a damaged file is fatal only if the directory is needed.
+    fn open(disk: Arc<Disk>, is_needed: bool) -> Result<Self> {
+        match LogDir::open(disk.clone(), is_needed) {
+            Ok(dir) => Ok(Self::Opened(Arc::new(dir))),
+            Err(cause @ (StorageError::Io { .. } | StorageError::Corrupt { .. })) if !is_needed => {
+                Ok(Self::Failed { disk, cause })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn identity(&self) -> Option<&ClusterIdentity> {
+        match self {
+            Self::Opened(dir) => Some(dir.identity()),
+            Self::Failed { .. } => None,
+        }
+    }
+}
 
 /// Returns all directories, with the failed ones offline, or an error if none could be opened.
-fn with_failed(opened: Vec<Opened>) -> Result<Vec<Arc<LogDir>>> {
+fn take_failed_dirs_offline(outcomes: Vec<OpenOutcome>) -> Result<Vec<Arc<LogDir>>> {
     // A failed directory whose `meta.properties` is unreadable gets the identity of a working one.
-    let first_working = opened.iter().flatten().next();
-    let identity = first_working.map(|dir| dir.identity().clone());
+    let working_identity = outcomes.iter().find_map(OpenOutcome::identity).cloned();
 
-    opened
-        .into_iter()
-        .map(|dir| match (dir, &identity) {
-            (Ok(dir), _) => Ok(dir),
-            (Err((disk, cause)), Some(identity)) => {
-                Ok(Arc::new(LogDir::failed(disk, identity.clone(), &cause)))
+    let mut dirs = Vec::new();
+    for outcome in outcomes {
+        match outcome {
+            OpenOutcome::Opened(dir) => dirs.push(dir),
+            OpenOutcome::Failed { disk, cause } => {
+                let Some(identity) = working_identity.clone() else {
+                    return Err(cause);
+                };
+                dirs.push(Arc::new(LogDir::failed(disk, identity, &cause)));
             }
-            (Err((_, cause)), None) => Err(cause),
-        })
-        .collect()
+        }
+    }
+    Ok(dirs)
 }
 
 /// Checks that the directory ids are unique, and that all directories belong to the node and the

@@ -192,7 +192,9 @@ fn logs_survive_a_clean_stop_and_a_kill() {
         assert!(!node.paths[0].join(".kafka_cleanshutdown").exists());
 
         for n in 0..6 {
-            let log = dirs.load(&partition(n), TOPIC_ID, &Arc::default()).unwrap();
+            let log = dirs
+                .get_and_configure(&partition(n), TOPIC_ID, &Arc::default())
+                .unwrap();
             assert_eq!(
                 (log.log_end_offset(), log.high_watermark()),
                 (i64::from(n) + 1, i64::from(n) + 1)
@@ -200,7 +202,7 @@ fn logs_survive_a_clean_stop_and_a_kill() {
         }
 
         assert!(
-            dirs.load(&partition(0), Uuid::from_u128(5), &Arc::default())
+            dirs.get_and_configure(&partition(0), Uuid::from_u128(5), &Arc::default())
                 .is_none()
         );
     }

@@ -3,8 +3,10 @@
 //!
 //! Reads access files directly, because a failed read has no effect. After a failed write or sync,
 //! the content of the page cache is unknown, so the [`Disk`] goes offline until the process
-//! restarts. A full disk is the exception: the caller truncates the file, and later writes may
-//! succeed.
+//! restarts. These failures are exceptions, because they do not affect existing data:
+//!
+//! - A write to a full disk. The caller truncates the file, and later writes may succeed.
+//! - A lack of file descriptors, and the failures that `is_harmless` lists, such as a missing file.
 //!
 //! A full disk has two sources of space:
 //!
@@ -218,13 +220,13 @@ impl Disk {
         };
         injected
             .and_then(|()| write_all_at(file, position, parts))
-            .map_err(|source| self.write_failed(&path(), source))
+            .map_err(|source| self.handle_write_failure(&path(), source))
     }
 
     /// Returns the error of a failed write, and takes the directory offline unless the disk is only
     /// full.
     #[cold]
-    fn write_failed(&self, path: &Path, source: io::Error) -> StorageError {
+    fn handle_write_failure(&self, path: &Path, source: io::Error) -> StorageError {
         let error = StorageError::io("write to", path)(source);
         if error.is_disk_full() {
             tracing::error!(
@@ -242,7 +244,7 @@ impl Disk {
     }
 
     /// Preallocates space without changing the length of the file. Failures are ignored.
-    pub fn reserve(&self, file: &File, len: u64) {
+    pub fn preallocate(&self, file: &File, len: u64) {
         if !self.is_offline() {
             platform::preallocate(file, len);
         }
@@ -268,7 +270,7 @@ impl Disk {
                 return Ok(());
             };
             if error.kind() != io::ErrorKind::StorageFull {
-                return Err(self.failed(DiskOp::Rename, "rename", from, error));
+                return Err(self.handle_failure(DiskOp::Rename, "rename", from, error));
             }
 
             let has_freed_space = self.release_reserve();
@@ -280,17 +282,20 @@ impl Disk {
 
     /// Handles a rename that has failed on a full disk whose reserve is used up.
     fn handle_rename_without_space(&self, from: &Path, to: &Path, error: io::Error) -> Result<()> {
-        if to.to_string_lossy().ends_with(DELETED_SUFFIX) {
+        // The rename would only have delayed the deletion of the file.
+        let is_deletion = to.to_string_lossy().ends_with(DELETED_SUFFIX);
+        if is_deletion {
             return self.remove(from);
         }
 
-        // For the caller, this is the same as a failed write to the temporary file, so the
-        // directory stays online.
-        if from.to_string_lossy().ends_with(TEMPORARY_SUFFIX) {
+        // The file that was to be replaced is intact, so the directory stays online, as after a
+        // failed write to the temporary file.
+        let is_replacement = from.to_string_lossy().ends_with(TEMPORARY_SUFFIX);
+        if is_replacement {
             return Err(StorageError::io("rename", from)(error));
         }
 
-        Err(self.failed(DiskOp::Rename, "rename", from, error))
+        Err(self.handle_failure(DiskOp::Rename, "rename", from, error))
     }
 
     /// Removes a file. A missing file is not an error.
@@ -409,16 +414,18 @@ impl Disk {
     /// must not fail halfway. Uses a temporary file at `path`. If the disk is full, it deletes
     /// files of the quarantine until the check succeeds.
     pub(crate) fn check_resources(&self, path: &Path, bytes: usize) -> Result<()> {
-        let probed = self.probe_resources(path, bytes);
-        if !is_disk_full(&probed) || self.quarantined_files().is_empty() {
-            return probed;
+        let probe = || self.probe_resources(path, bytes);
+
+        let result = probe();
+        let needs_eviction = is_disk_full(&result) && !self.quarantined_files().is_empty();
+        if !needs_eviction {
+            return result;
         }
 
-        self.evict_while(|_| {
-            let probed = self.probe_resources(path, bytes);
-            is_disk_full(&probed)
-        })?;
-        self.probe_resources(path, bytes)
+        self.evict_while(|_quarantined_bytes| is_disk_full(&probe()))?;
+
+        // The eviction also ends when the quarantine is empty, so the disk may still be full.
+        probe()
     }
 
     /// Opens a temporary file [`FILES_PER_CHANGE_MAX`] times, writes `bytes` zeros to it, and
@@ -508,7 +515,7 @@ impl Disk {
         self.check()?;
         self.inject(op, path)
             .and_then(|()| act())
-            .map_err(|source| self.failed(op, action, path, source))
+            .map_err(|source| self.handle_failure(op, action, path, source))
     }
 
     fn inject(&self, op: DiskOp, path: &Path) -> io::Result<()> {
@@ -518,32 +525,31 @@ impl Disk {
         }
     }
 
-    /// Returns the error of a failed operation, and takes the directory offline if necessary.
-    fn failed(
+    /// Returns the error of a failed operation other than a write. Takes the directory offline if
+    /// the device has failed, or if data may be lost.
+    fn handle_failure(
         &self,
         op: DiskOp,
         action: &'static str,
         path: &Path,
         source: io::Error,
     ) -> StorageError {
-        let is_exhausted = is_out_of_descriptors(&source);
-        let is_dead = is_dead(&source);
+        let lacks_descriptors = is_out_of_descriptors(&source);
+        let has_device_failed = is_device_failure(&source);
         let error = StorageError::io(action, path)(source);
 
-        // Existing data is not affected by a failure to create a file, a missing path, a directory
-        // that got a new file during its removal, or a lack of file descriptors. After any other
-        // error, data may be lost, so the directory goes offline. It also does if the device itself
-        // has failed, whatever the operation.
-        let is_harmless = matches!(op, DiskOp::Create)
-            || error.is_not_found()
-            || error.is_removal_interrupted()
-            || is_exhausted;
-        if !is_harmless || is_dead {
+        let is_data_intact = lacks_descriptors || is_harmless(op, &error);
+        if has_device_failed || !is_data_intact {
             self.go_offline(&error);
         }
-
         error
     }
+}
+
+/// Returns whether a failure leaves existing data as it is: a file could not be created, a path is
+/// missing, or a directory got a new file during its removal.
+fn is_harmless(op: DiskOp, error: &StorageError) -> bool {
+    op == DiskOp::Create || error.is_not_found() || error.is_removal_interrupted()
 }
 
 /// Whether a change is synced before the call returns.
@@ -561,7 +567,7 @@ pub(crate) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 }
 
 /// Returns whether the error means that the disk has failed or is read-only.
-fn is_dead(error: &io::Error) -> bool {
+fn is_device_failure(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error().map(Errno::from_raw),
         Some(Errno::EIO | Errno::EROFS | Errno::ENODEV | Errno::ENXIO)

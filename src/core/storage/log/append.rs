@@ -187,18 +187,7 @@ impl Log {
         let mut writer = self.lock_writer();
         self.prepare_append(&mut writer)?;
 
-        // A batch with an epoch above `leader_epoch` is from a leader that this follower does not
-        // know yet. The follower must learn about that leader before it appends the batch
-        // (KAFKA-20130).
-        let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
-        let known_count = headers.iter().take_while(is_known).count();
-        headers.truncate(known_count);
-
-        // An epoch reset syncs a file. The caller looks only at the first batch to decide whether
-        // the append needs a thread that may block, so a reset in a later batch must wait for the
-        // next fetch, which starts with that batch.
-        headers.truncate(count_until_epoch_reset(&headers, self.latest_epoch()));
-
+        drop_postponed_batches(&mut headers, leader_epoch, self.latest_epoch());
         let Some(first) = headers.first() else {
             return Ok(self.nothing_appended());
         };
@@ -293,19 +282,19 @@ impl Log {
         let segment = self.segment_for(writer, config, first.size_bytes() as u64, first, now_ms)?;
 
         let write = next_write_size(writer, config, &segment, headers, now_ms)?;
-        let (headers, other_headers) = headers.split_at(write.batch_count);
-        let (bytes, other_bytes) = bytes
+        let (write_headers, other_headers) = headers.split_at(write.batch_count);
+        let (write_bytes, other_bytes) = bytes
             .split_at_checked(write.size_bytes)
             .ok_or(BatchError::Truncated)?;
-        let parts = &mut [IoSlice::new(bytes)];
+        let parts = &mut [IoSlice::new(write_bytes)];
         let limits = SegmentLimits::of(config);
-        self.write_batches(writer, limits, &segment, headers, marker, parts)?;
+        self.write_batches(writer, limits, &segment, write_headers, marker, parts)?;
 
         *remaining = Batches {
             headers: other_headers,
             bytes: other_bytes,
         };
-        Ok(headers.last().unwrap_or(first))
+        Ok(write_headers.last().unwrap_or(first))
     }
 
     /// Writes batches of one leader epoch and updates indexes, producer state and offsets. A batch
@@ -501,14 +490,34 @@ fn check_producer(
     origin: AppendOrigin,
     now_ms: i64,
 ) -> Result<Option<BatchMark>, AppendError> {
-    match writer.check_producer(config, header, marker, origin) {
-        // The producer's previous batch could not be written, so the sequence gap before this batch
-        // is the broker's fault. The producer gets a storage error for both batches.
-        outcome if writer.follows_failed_write(header, &outcome, now_ms) => {
-            Err(AppendError::AfterFailedWrite)
-        }
-        outcome => Ok(outcome?),
+    let outcome = writer.check_producer(config, header, marker, origin);
+
+    // If the producer's previous batch could not be written, the sequence gap before this batch is
+    // the broker's fault. The producer gets a storage error for both batches.
+    if writer.follows_failed_write(header, &outcome, now_ms) {
+        return Err(AppendError::AfterFailedWrite);
     }
+    Ok(outcome?)
+}
+
+/// Removes the fetched batches that a follower must leave to a later fetch. `leader_epoch` is the
+/// epoch of the leader that the follower knows, and `log_epoch` is the latest epoch of its log.
+fn drop_postponed_batches(
+    headers: &mut Vec<BatchHeader>,
+    leader_epoch: i32,
+    log_epoch: Option<i32>,
+) {
+    // A batch with an epoch above `leader_epoch` is from a leader that this follower does not know
+    // yet. The follower must learn about that leader before it appends the batch (KAFKA-20130).
+    let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
+    let known_count = headers.iter().take_while(is_known).count();
+    headers.truncate(known_count);
+
+    // An epoch reset syncs a file. The caller of the append looks only at the first batch to decide
+    // whether it needs a thread that may block, so a reset in a later batch must wait for the next
+    // fetch, which starts with that batch.
+    let count_before_reset = count_until_epoch_reset(headers, log_epoch);
+    headers.truncate(count_before_reset);
 }
 
 /// Returns the number of batches before the first epoch reset, not counting a reset in the very

@@ -1,10 +1,22 @@
-//! Clean shutdown of a log in two steps: complete the files, then sync them. When thousands of logs
-//! are closed, the disk is synced once between the steps, because syncing each file would take
-//! minutes.
+//! Clean shutdown of a log, in three steps:
 //!
-//! The first step *seals* the log: it writes a producer snapshot at the log end, and completes the
-//! indexes of the active segment. After the second step, the files are closed (*released*), and the
-//! segments with corrupt batches are listed in a file, so that the next start recovers them.
+//! 1. *Seal*: reject further appends, write a producer snapshot at the log end, and complete the
+//!    indexes of the active segment.
+//! 2. *Sync* the files, unless they were already complete and synced.
+//! 3. *Release* (close) the files, and list the segments with corrupt batches in a file, so that
+//!    the next start recovers them.
+//!
+//! [`Log::close`] runs these steps for a single log. When the node shuts down, `close_logs` in
+//! `dirs/closing.rs` runs each step for all logs of a log directory. Syncing each file of thousands
+//! of logs would take minutes, so it chooses between two forms of the second step:
+//!
+//! ```text
+//! few logs:   seal -> sync_sealed                                                   -> release
+//! many logs:  seal -> prepare_disk_sync -> one disk sync -> mark_synced_and_release -> release
+//! ```
+//!
+//! The log directory then stores the `segments_hash` of each log, with which the next start
+//! recognizes an unchanged list of segments.
 
 use super::Log;
 use super::overlap::hash_of;
@@ -39,43 +51,55 @@ impl Log {
         Ok(true)
     }
 
-    /// Second step for a single log: syncs the files.
+    /// Second step for one or a few logs: syncs the contents of the files, and then the directory
+    /// that names them.
     pub(crate) fn sync_sealed(&self) -> Result<()> {
         let end = self.log_end_offset();
+
+        // `flush` advances the recovery point to the log end, so the indexes that `seal` has
+        // completed are synced before it.
         if let Some(active) = self.segments.active() {
             let with_indexes = true;
             active.sync(with_indexes)?;
         }
         self.flush()?;
 
+        // The leader epochs and the producer snapshot describe the records, so they follow them.
+        // Neither depends on the other.
         self.epochs.persist(end, Durability::Synced)?;
         self.sync_snapshot(end)?;
+
+        // `flush` syncs a new directory only if there were records to sync. The final sync comes
+        // last so that it covers the directory entries of all files above.
         self.dir.sync_new_dir()?;
         self.disk().sync_dir(&self.dir.path())
     }
 
-    /// Writes the leader epochs without syncing them. Called between the two steps if the complete
-    /// disk will be synced.
-    pub(crate) fn prepare_sync_of_all(&self) -> Result<()> {
+    /// Second step for many logs, before the sync of the whole disk: writes the leader epochs, so
+    /// that the disk sync includes them.
+    pub(crate) fn prepare_disk_sync(&self) -> Result<()> {
         self.epochs
             .persist_current(|| self.log_end_offset(), Durability::Unsynced)
     }
 
-    /// Called after the complete disk was synced.
-    pub(crate) fn mark_all_synced(&self) {
+    /// Second step for many logs, after the sync of the whole disk: advances the recovery point to
+    /// the log end, records that the directory is synced, and closes the files.
+    pub(crate) fn mark_synced_and_release(&self) {
         let end = self.offsets.end();
         self.flush_state.advance(end.segment_base, end.offset);
         self.dir.mark_synced();
         self.release();
     }
 
-    /// Returns a hash of the segment list, unless the log has only one segment or needs a repair.
-    /// If the next start finds the same list, it need not read the segments to search for overlaps
-    /// and gaps.
+    /// Returns a hash of the segment list. If the next start computes the same hash, it skips the
+    /// search for overlaps and gaps between the segments.
+    ///
+    /// Returns `None` if the log has damage or unresolved gaps, because that search must then run.
+    /// A log with a single segment has nothing to search, and needs no hash either.
     pub(crate) fn segments_hash(&self) -> Option<i64> {
         let segments = self.segments();
-        // The next start must find the offset gaps again that have not been looked up yet: on other
-        // replicas (suspected gaps) or in remote storage (uncompared gaps).
+        // A suspected gap still has to be compared with the other replicas, and an uncompared gap
+        // with remote storage. The next start has to detect both kinds again.
         let is_intact = self.damaged_ranges().is_empty()
             && self.suspected_gaps().is_none()
             && !self.gaps.has_uncompared();

@@ -92,7 +92,7 @@ impl Log {
         let reset = self.epoch_reset(&entries)?;
         for offset in boundaries.chain([self.local_start_offset()]) {
             let is_covered = reset.is_none_or(|reset| offset >= reset);
-            if is_covered && !self.has_cached_epoch(offset)? {
+            if is_covered && self.batch_contradicts_cache(offset)? {
                 self.rebuild_epochs(&entries)?;
                 return Ok(true);
             }
@@ -132,8 +132,8 @@ impl Log {
         blocking: Blocking,
     ) -> Result<BatchComparison> {
         let last_offset = end_offset.saturating_sub(1);
-        let cached = self.epoch_of(last_offset);
-        if cached == Some(epoch) || last_offset < self.local_start_offset() {
+        let cached_epoch = self.epoch_of(last_offset);
+        if cached_epoch == Some(epoch) || last_offset < self.local_start_offset() {
             return Ok(BatchComparison::Undecided);
         }
 
@@ -142,23 +142,22 @@ impl Log {
             return Ok(BatchComparison::Undecided);
         };
         let first_offset = local.first_offset();
+        let is_covered_by_cache = cached_epoch.is_some();
 
-        // Compaction may have removed the batch after the replica has copied it. Before an epoch
-        // reset, nothing is then left to contradict the replica.
+        // Compaction may have removed the batch after the replica has copied it. If the cache does
+        // not cover the offset either, nothing is left to contradict the replica.
         let is_removed = first_offset > last_offset;
-        let agrees = if is_removed {
-            cached.is_none()
-        } else {
-            local.epoch() == epoch
-        };
-
-        if agrees {
-            Ok(BatchComparison::Agrees)
-        } else if cached.is_some() || local.epoch() == NO_LEADER_EPOCH {
-            Ok(BatchComparison::Undecided)
-        } else {
-            Ok(BatchComparison::Differs { first_offset })
+        if is_removed && !is_covered_by_cache {
+            return Ok(BatchComparison::Agrees);
         }
+        if !is_removed && local.epoch() == epoch {
+            return Ok(BatchComparison::Agrees);
+        }
+
+        if is_covered_by_cache || local.epoch() == NO_LEADER_EPOCH {
+            return Ok(BatchComparison::Undecided);
+        }
+        Ok(BatchComparison::Differs { first_offset })
     }
 
     /// Corrects the provably damaged epochs in a read, which a follower would take for an epoch
@@ -227,7 +226,7 @@ impl Log {
     /// Returns whether the append of a batch of `epoch` is an epoch reset, which needs a sync.
     pub fn is_epoch_reset(&self, epoch: i32) -> bool {
         // Batches of magic 0 and 1 have the epoch −1, which is no reset.
-        epoch >= 0 && Some(epoch) < self.latest_epoch()
+        epoch >= 0 && self.latest_epoch().is_some_and(|latest| epoch < latest)
     }
 
     /// Replaces the cache and its file by one entry. The file is written at once, because a
@@ -255,12 +254,16 @@ impl Log {
     /// starts there. Followers see that they diverge at this batch, and fetch it again.
     pub fn start_leader_epoch(&self, epoch: i32) -> Result<()> {
         let mut start = self.log_end_offset();
-        if self.latest_epoch() > Some(epoch)
+        let is_later = |other: Option<i32>| other.is_some_and(|other| other > epoch);
+
+        if is_later(self.latest_epoch())
             && let Some(last) = self.batch_from(start - 1)?
-            && self.epoch_of(last.first_offset() - 1) <= Some(epoch)
         {
-            self.correct_epoch(&last, epoch)?;
-            start = last.first_offset().max(self.log_start_offset());
+            let epoch_before_last = self.epoch_of(last.first_offset() - 1);
+            if !is_later(epoch_before_last) {
+                self.correct_epoch(&last, epoch)?;
+                start = last.first_offset().max(self.log_start_offset());
+            }
         }
 
         self.assign_epoch(epoch, start);
@@ -297,7 +300,12 @@ impl Log {
     /// reset, so the cache is rightly empty.
     pub(super) fn contradicts_last_batch(&self, checkpointed: &[EpochStart]) -> Result<bool> {
         let end = self.log_end_offset();
-        Ok(!self.has_cached_epoch(end - 1)? && self.epoch_reset(checkpointed)? != Some(end))
+        if !self.batch_contradicts_cache(end - 1)? {
+            return Ok(false);
+        }
+
+        let is_reset_at_end = self.epoch_reset(checkpointed)? == Some(end);
+        Ok(!is_reset_at_end)
     }
 
     /// Returns whether a batch has another epoch than the cache. Old releases have written batches
@@ -306,15 +314,18 @@ impl Log {
         epoch != NO_LEADER_EPOCH && self.epoch_of(offset).is_some_and(|cached| cached != epoch)
     }
 
-    /// Returns false if the first batch from `offset` on has another epoch than the cache. A
-    /// missing or unreadable batch, or one without an epoch, contradicts nothing.
-    fn has_cached_epoch(&self, offset: i64) -> Result<bool> {
+    /// Returns whether the first batch from `offset` on has another epoch than the cache. A missing
+    /// or unreadable batch, or one without an epoch, contradicts nothing.
+    fn batch_contradicts_cache(&self, offset: i64) -> Result<bool> {
         let Some(batch) = self.batch_from(offset)? else {
-            return Ok(true);
+            return Ok(false);
         };
+        if batch.epoch() < 0 {
+            return Ok(false);
+        }
 
-        let epoch = batch.epoch();
-        Ok(epoch < 0 || self.epoch_of(offset.max(batch.first_offset())) == Some(epoch))
+        let offset_in_batch = offset.max(batch.first_offset());
+        Ok(self.epoch_of(offset_in_batch) != Some(batch.epoch()))
     }
 
     /// Returns the first batch from `offset` on, or `None` if the offset is outside the log or the
@@ -426,15 +437,14 @@ impl Log {
         Ok(rebuild)
     }
 
-    /// Adds the cached epochs of damaged and remote batches. Without them, followers would truncate
-    /// their intact copies.
+    /// Completes the rebuilt `entries` for the offsets whose batches could not be read, because
+    /// they are damaged or only in remote storage.
     fn add_unreadable_epochs(&self, entries: &mut Vec<EpochStart>) {
         let damaged_ranges = self.damaged_ranges();
         let cached = self.epoch_entries();
 
-        // An epoch that only the batches reveal also gets the damaged range directly before its
-        // first batch. In the previous epoch, a repair could fill that range from a diverged
-        // replica.
+        // If the old cache lacks an epoch and damage directly precedes its first batch, the epoch
+        // may have started inside the damage. `epoch_start` assigns those offsets to it.
         for entry in entries.iter_mut() {
             let is_cached = cached.iter().any(|cached| cached.epoch == entry.epoch);
             if !is_cached {
@@ -442,6 +452,8 @@ impl Log {
             }
         }
 
+        // Keep the cached epochs that start at an unreadable offset. Without them, followers would
+        // truncate their intact copies.
         let is_damaged = |offset| {
             damaged_ranges
                 .iter()
@@ -564,23 +576,28 @@ impl<'a> EpochRebuild<'a> {
             epoch: batch.epoch(),
             start_offset: batch.first_offset(),
         };
-        let is_ambiguous = may_precede_reset(self.checkpointed, stored, next_epoch);
-        // Only a reset starts the same epoch twice.
-        let precedes_reset = is_ambiguous && previous_epoch == next_epoch;
-        let is_intact =
-            precedes_reset || is_confirmed(self.checkpointed, stored, self.previous_offset);
 
-        let plausible = previous_epoch..=next_epoch;
-        let contradicts_neighbours = !plausible.is_empty() && !plausible.contains(&stored.epoch);
-        if is_intact || !contradicts_neighbours {
+        let neighbours_decrease = previous_epoch > next_epoch;
+        let is_between_neighbours = (previous_epoch..=next_epoch).contains(&stored.epoch);
+        if neighbours_decrease || is_between_neighbours {
+            return Verdict::Plausible;
+        }
+        if is_confirmed(self.checkpointed, stored, self.previous_offset) {
             return Verdict::Plausible;
         }
 
-        // Take the cached epoch, as far as it lies between those of the neighbours. Without
-        // one, this gives the epoch of the previous batch.
-        let cached = self.log.epoch_of(stored.start_offset).unwrap_or(0);
-        let likely_epoch = cached.clamp(previous_epoch, next_epoch);
-        if is_ambiguous {
+        // If the previous batch already has the epoch that the checkpoint starts after this batch,
+        // that epoch starts twice. Only a reset explains that.
+        let reset_may_follow = may_precede_reset(self.checkpointed, stored, next_epoch);
+        if reset_may_follow && previous_epoch == next_epoch {
+            return Verdict::Plausible;
+        }
+
+        let likely_epoch = match self.log.epoch_of(stored.start_offset) {
+            Some(cached) => cached.clamp(previous_epoch, next_epoch),
+            None => previous_epoch,
+        };
+        if reset_may_follow {
             Verdict::Ambiguous { likely_epoch }
         } else {
             Verdict::Damaged { likely_epoch }
@@ -599,16 +616,23 @@ impl<'a> EpochRebuild<'a> {
     }
 }
 
-/// Returns whether the checkpoint starts the epoch of a batch with that batch, or starts after it
-/// because of an epoch reset. `previous_offset` is the first offset of the batch before it.
+/// Returns whether the checkpoint supports the stored epoch of a batch. `previous_offset` is the
+/// first offset of the batch before it.
 fn is_confirmed(checkpointed: &[EpochStart], batch: EpochStart, previous_offset: i64) -> bool {
+    if checkpointed.is_empty() {
+        return false;
+    }
+
     let covering = checkpointed
         .iter()
         .rfind(|entry| entry.start_offset <= batch.start_offset);
-    match covering {
-        Some(entry) => entry.epoch == batch.epoch && entry.start_offset > previous_offset,
-        None => !checkpointed.is_empty(),
-    }
+    let Some(entry) = covering else {
+        // The checkpoint starts after the batch, as it does after an epoch reset.
+        return true;
+    };
+
+    let starts_with_batch = entry.start_offset > previous_offset;
+    entry.epoch == batch.epoch && starts_with_batch
 }
 
 /// Returns whether a batch may be the last one before an epoch reset: the next batch has a lower

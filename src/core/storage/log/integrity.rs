@@ -13,10 +13,17 @@
 //! A *damaged range* consists of the bytes and the offsets of corrupt or lost batches. Reads fail
 //! there until a *repair* has fetched the batches from another replica. The *scrubber* is a
 //! background task that searches for damage independently of reads.
+//!
+//! The check of a read has these steps:
+//!
+//! 1. `check_read` finds the segment in which the read starts.
+//! 2. `verify_batches` returns early if the batches of the read are already checked. Otherwise, a
+//!    `BatchCheck` walks them.
+//! 3. If the walk fails, `record_damaged_ranges` scans the segment and publishes its damaged
+//!    ranges. The check then starts again, and skips these ranges.
 
 #![deny(clippy::indexing_slicing)]
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -25,8 +32,7 @@ use super::scan::{find_damage, merge};
 use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES, PositionedBatch};
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
-use crate::partition_dir::PartitionDir;
-use crate::reads::{Blocking, read_if_exists};
+use crate::reads::Blocking;
 use crate::segment::{Segment, index_of};
 
 /// Maximum number of bytes that are read at a time.
@@ -35,35 +41,9 @@ const CHUNK_BYTES_MAX: u64 = 256 << 10;
 /// As the end of a range of checked positions, includes the rest of the file.
 const END_OF_FILE: u64 = u64::MAX;
 
-/// File in the partition directory with the base offsets of the segments that startup must recover,
-/// one per line. Apache Kafka ignores it.
-pub(super) const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
-/// Line of that file which says that the producer state or the transaction indexes were built
-/// without the damaged batches.
-const SKIPPED_DAMAGE_LINE: &str = "incomplete-producer-state";
-/// Start of the lines of that file with damaged offsets that were not synced before a crash, such
-/// as `unsynced=20..25`.
-const UNSYNCED_PREFIX: &str = "unsynced=";
-/// Start of the lines of that file with the base offset and the size of a closed segment, such as
-/// `size=20:4096`.
-const SIZE_PREFIX: &str = "size=";
-
-/// Contents of the file that [`Log::mark_damaged_segments`] writes.
-#[derive(Default)]
-pub(super) struct MarkedDamage {
-    /// Base offsets of the damaged segments.
-    pub segments: BTreeSet<i64>,
-    /// Whether the producer state or the transaction indexes were built without the damaged
-    /// batches.
-    pub has_skipped_damage: bool,
-    /// Damaged offsets that were not synced before a crash, so that a power failure can explain
-    /// them.
-    pub unsynced: Vec<Range<i64>>,
-}
-
 /// Whether a check includes the batches that this process has written or already checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Scope {
+pub(super) enum Scope {
     Unchecked,
     All,
 }
@@ -135,7 +115,7 @@ impl Log {
         let segments = self.segments.load_full();
         // Compaction may have removed the end of a segment, so the batch may be in a later one.
         for segment in segments.iter().skip(index_of(&segments, offset)) {
-            let outcome = self.check_segment(segment, offset, max_bytes, scope, blocking)?;
+            let outcome = self.check_read_in(segment, offset, max_bytes, scope, blocking)?;
             if outcome != Outcome::NotInSegment {
                 return Ok(outcome);
             }
@@ -168,12 +148,12 @@ impl Log {
         segments
             .iter()
             .take_while(|segment| segment.base_offset() < end)
-            .try_for_each(|segment| self.record_damage(segment))
+            .try_for_each(|segment| self.record_damaged_ranges(segment, Scope::All))
     }
 
     /// Checks the part of a read that is in `segment`. If that fails, scans the segment for damaged
     /// ranges.
-    fn check_segment(
+    fn check_read_in(
         &self,
         segment: &Segment,
         offset: i64,
@@ -185,10 +165,10 @@ impl Log {
             return self.outcome_without_check(segment, offset, blocking);
         }
 
-        match self.check_batches(segment, offset, max_bytes, scope, blocking) {
+        match self.verify_batches(segment, offset, max_bytes, scope, blocking) {
             Err(error) if error.is_damage() => {
                 blocking.check()?;
-                self.record_damaged_ranges(segment, scope == Scope::All)?;
+                self.record_damaged_ranges(segment, scope)?;
                 Ok(Outcome::Retry)
             }
             outcome => outcome,
@@ -215,7 +195,7 @@ impl Log {
 
     /// Checks the batches from the index entry before `offset` to the end of the read. Returns
     /// [`StorageError::Corrupt`] if the segment must be searched for damage.
-    fn check_batches(
+    fn verify_batches(
         &self,
         segment: &Segment,
         offset: i64,
@@ -231,8 +211,10 @@ impl Log {
         let damaged_ranges = self.damage_in(segment);
         let headers = segment.batches_after(&file, offset - 1, size, &damaged_ranges, blocking)?;
         let start = headers.position();
+
+        // An earlier read may have checked the same batches.
         if scope == Scope::Unchecked
-            && let Some(outcome) = previous_outcome(segment, headers, offset, max_bytes)?
+            && let Some(outcome) = outcome_if_checked(segment, headers, offset, max_bytes)?
         {
             return Ok(outcome);
         }
@@ -240,13 +222,11 @@ impl Log {
         // Even a small read may take long: a batch can be much larger than `max_bytes`, and a Fetch
         // request can contain many partitions.
         blocking.check()?;
-        // Size the buffer for the read and the header after it, so that a small read stays small.
-        let wanted_bytes = max_bytes.min(size.saturating_sub(start));
-        let chunk_bytes =
-            usize::try_from(wanted_bytes.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES;
+
         let is_end_damaged = damaged_ranges
             .iter()
             .any(|range| range.next_offset >= end_offset);
+        let chunk_bytes = chunk_bytes_for(max_bytes.min(size.saturating_sub(start)));
         let walk =
             BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_damage(damaged_ranges);
 
@@ -298,16 +278,12 @@ impl Log {
     }
 
     /// Handles the error of a lookup in a file that was damaged or removed after it was checked.
-    /// Returns whether the damage was unknown, so that the lookup can be repeated.
+    ///
+    /// Returns whether the lookup should be repeated. That is the case if the log has learned
+    /// something new: a file is missing, batches are damaged, or an index is unreliable.
     #[cold]
     pub fn record_new_damage(&self, error: &StorageError, blocking: Blocking) -> Result<bool> {
-        let (StorageError::Corrupt { path, .. } | StorageError::Io { path, .. }) = error else {
-            return Ok(false);
-        };
-        let file = path
-            .file_name()
-            .and_then(|name| FileKind::parse(name.to_str()?));
-        let Some((kind, base)) = file else {
+        let Some((kind, base)) = segment_file_of(error) else {
             return Ok(false);
         };
 
@@ -329,29 +305,35 @@ impl Log {
         }
 
         // The batches are intact, so an index has led the lookup to a wrong position.
+        // Repeating the lookup helps only if it has used the index entries without checking them.
+        let was_index_trusted = self.record_wrong_index(base);
+        Ok(was_index_trusted)
+    }
+
+    /// Requests new indexes for the segment at `base`, and makes lookups check the old entries
+    /// until then. Returns whether lookups have trusted these entries so far.
+    fn record_wrong_index(&self, base: i64) -> bool {
         let segments = self.segments.load();
         let segment = segments
             .iter()
             .find(|segment| segment.base_offset() == base);
-        let was_trusted = segment.is_some_and(|segment| segment.integrity().distrust_index());
-        // The empty range requests new indexes without fetching any batch. Repeating the lookup
-        // helps only if it has relied on the index unchecked.
-        self.request_rewrite(base..base);
-        Ok(was_trusted)
-    }
+        let was_trusted = match segment {
+            Some(segment) => segment.integrity().distrust_index(),
+            None => false,
+        };
 
-    /// Like [`Log::record_damaged_ranges`], also for a segment that is already checked.
-    pub(super) fn record_damage(&self, segment: &Segment) -> Result<()> {
-        self.record_damaged_ranges(segment, true)
+        let no_offsets_to_fetch = base..base;
+        self.request_rewrite(no_offsets_to_fetch);
+        was_trusted
     }
 
     /// Scans a segment and replaces its ranges in [`Log::damaged_ranges`]. Does nothing if the
-    /// segment is removed or the log is truncated in the meantime. Without `recheck`, also skips a
-    /// segment whose batches are all checked. Blocks.
-    pub(super) fn record_damaged_ranges(&self, segment: &Segment, recheck: bool) -> Result<()> {
+    /// segment is removed or the log is truncated in the meantime. With [`Scope::Unchecked`], also
+    /// skips a segment whose batches are all checked. Blocks.
+    pub(super) fn record_damaged_ranges(&self, segment: &Segment, scope: Scope) -> Result<()> {
         let _search = segment.integrity().lock_search();
         // Another read may have searched the segment while this one waited for the lock.
-        if !recheck && !segment.integrity().has_unchecked_batches() {
+        if scope == Scope::Unchecked && !segment.integrity().has_unchecked_batches() {
             return Ok(());
         }
 
@@ -407,57 +389,6 @@ impl Log {
                 "failed to write the list of damaged segments"
             );
         }
-    }
-
-    /// Lists the damaged segments in a file, so that the next start recovers them even after a
-    /// clean shutdown. Recovery rebuilds the indexes and finds the damaged ranges again.
-    ///
-    /// Removing an index would also cause a recovery, but Apache Kafka would then truncate the log
-    /// at the damage.
-    pub(crate) fn mark_damaged_segments(&self) -> Result<()> {
-        if self.is_deleted() {
-            return Ok(());
-        }
-
-        let lines = self.damaged_segments_lines();
-        let path = self.dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
-        if !lines.is_empty() {
-            self.disk().replace(&path, lines.concat().as_bytes())?;
-        } else if path.exists() {
-            self.disk().remove(&path)?;
-        }
-        Ok(())
-    }
-
-    /// Returns the lines of [`DAMAGED_SEGMENTS_FILE_NAME`], each with its line break.
-    fn damaged_segments_lines(&self) -> Vec<String> {
-        let bases: BTreeSet<i64> = self
-            .damage
-            .ranges()
-            .iter()
-            .map(|range| range.segment_base)
-            .collect();
-        let mut lines: Vec<String> = bases.iter().map(|base| format!("{base}\n")).collect();
-        if !lines.is_empty() && self.damage.was_skipped() {
-            lines.push(format!("{SKIPPED_DAMAGE_LINE}\n"));
-        }
-
-        // With the sizes of the closed segments, the next start notices if one was replaced
-        // meanwhile.
-        let active_base = self
-            .segments
-            .load()
-            .last()
-            .map_or(0, |active| active.base_offset());
-        for &base in bases.range(..active_base) {
-            let size_bytes = file_bytes(&self.dir, base);
-            lines.push(format!("{SIZE_PREFIX}{base}:{size_bytes}\n"));
-        }
-
-        for Range { start, end } in self.damage.remaining_unsynced() {
-            lines.push(format!("{UNSYNCED_PREFIX}{start}..{end}\n"));
-        }
-        lines
     }
 }
 
@@ -545,7 +476,7 @@ impl BatchCheck<'_> {
         // batch after it is damaged. Only a scan of the whole segment can tell, and one scan covers
         // all its gaps.
         if follows_gap && self.log.is_uncompacted() {
-            let needs_scan = self.segment.integrity().suspects_offset_gap();
+            let needs_scan = self.segment.integrity().record_offset_gap();
             if needs_scan {
                 return Err(out_of_order());
             }
@@ -596,9 +527,23 @@ impl BatchCheck<'_> {
     }
 }
 
+/// Returns the type and the base offset of the segment file that caused `error`, if there is one.
+fn segment_file_of(error: &StorageError) -> Option<(FileKind, i64)> {
+    let (StorageError::Corrupt { path, .. } | StorageError::Io { path, .. }) = error else {
+        return None;
+    };
+    FileKind::parse(path.file_name()?.to_str()?)
+}
+
+/// Returns the buffer size for verifying `read_bytes` and the header after them. A small read gets
+/// a small buffer.
+fn chunk_bytes_for(read_bytes: u64) -> usize {
+    usize::try_from(read_bytes.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES
+}
+
 /// Returns the outcome for a read whose batches are all checked already, otherwise `None`.
 /// `headers` starts at the index entry before `offset`.
-fn previous_outcome(
+fn outcome_if_checked(
     segment: &Segment,
     mut headers: BatchIter<'_>,
     offset: i64,
@@ -606,6 +551,7 @@ fn previous_outcome(
 ) -> Result<Option<Outcome>> {
     let start = headers.position();
     let is_checked_to = |end: u64| segment.integrity().is_checked(start..end);
+    // If even the first byte is unchecked, the headers need not be read.
     if !is_checked_to(start + 1) {
         return Ok(None);
     }
@@ -623,51 +569,4 @@ fn previous_outcome(
     }
 
     Ok(is_checked_to(END_OF_FILE).then_some(Outcome::NotInSegment))
-}
-
-/// Reads the file that [`Log::mark_damaged_segments`] has written.
-///
-/// An invalid line has the same effect as `SKIPPED_DAMAGE_LINE`, which it may have been. If it
-/// named a segment instead, reads detect the damage of that segment again.
-pub(super) fn marked_damage(partition_dir: &PartitionDir) -> Result<MarkedDamage> {
-    let path = partition_dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
-    let bytes = read_if_exists(&path)?.unwrap_or_default();
-
-    let mut marked = MarkedDamage::default();
-    for line in String::from_utf8_lossy(&bytes).lines() {
-        if let Ok(base) = line.parse::<i64>() {
-            marked.segments.insert(base);
-        } else if let Some(offsets) = parse_unsynced(line) {
-            marked.unsynced.push(offsets);
-        } else if let Some((base, marked_bytes)) = parse_size(line) {
-            // Apache Kafka may have run in the meantime and replaced the segment, without updating
-            // this list. Another size shows that. The new segment must not stay marked, or recovery
-            // would take an offset gap after it for damage.
-            let size_bytes = file_bytes(partition_dir, base);
-            if size_bytes > 0 && size_bytes != marked_bytes {
-                marked.segments.remove(&base);
-            }
-        } else {
-            marked.has_skipped_damage = true;
-        }
-    }
-    Ok(marked)
-}
-
-/// Returns the size of a `.log` file, or 0 if it is missing.
-fn file_bytes(partition_dir: &PartitionDir, base: i64) -> u64 {
-    let path = partition_dir.file(FileKind::Log, base);
-    path.metadata().map_or(0, |file| file.len())
-}
-
-/// Parses a line with [`SIZE_PREFIX`] into the base offset and the size.
-fn parse_size(line: &str) -> Option<(i64, u64)> {
-    let (base, bytes) = line.strip_prefix(SIZE_PREFIX)?.split_once(':')?;
-    Some((base.parse().ok()?, bytes.parse().ok()?))
-}
-
-/// Parses a line with [`UNSYNCED_PREFIX`].
-fn parse_unsynced(line: &str) -> Option<Range<i64>> {
-    let (start, end) = line.strip_prefix(UNSYNCED_PREFIX)?.split_once("..")?;
-    Some(start.parse().ok()?..end.parse().ok()?)
 }

@@ -104,14 +104,8 @@ fn remove_incomplete_swaps(partition_dir: &PartitionDir, names: &[String]) -> Re
 fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<()> {
     let disk = &partition_dir.disk;
     for name in names {
-        // A deletion may have been interrupted after renaming the `.log` file, but before renaming
-        // the offset index. Remove that index, because loading takes indexes without a `.log` file
-        // as evidence of lost records.
-        if let Some((FileKind::Log, base)) = parse_suffixed(name, DELETED_SUFFIX)
-            && !partition_dir.file(FileKind::Log, base).exists()
-            && !names.contains(&(FileKind::OffsetIndex.file_name(base) + DELETED_SUFFIX))
-        {
-            disk.remove(&partition_dir.file(FileKind::OffsetIndex, base))?;
+        if let Some((FileKind::Log, base)) = parse_suffixed(name, DELETED_SUFFIX) {
+            remove_index_of_deleted_segment(partition_dir, names, base)?;
         }
 
         let is_unfinished = name.ends_with(UNFINISHED_INDEX_SUFFIX)
@@ -122,6 +116,24 @@ fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Removes the offset index at `base` if a deletion was interrupted after it had renamed only the
+/// `.log` file. Loading would take indexes without a `.log` file as evidence of lost records.
+fn remove_index_of_deleted_segment(
+    partition_dir: &PartitionDir,
+    names: &[String],
+    base: i64,
+) -> Result<()> {
+    // In both cases, an offset index with the plain name belongs to a newer segment.
+    let has_new_log_file = partition_dir.file(FileKind::Log, base).exists();
+    let renamed_index = FileKind::OffsetIndex.file_name(base) + DELETED_SUFFIX;
+    if has_new_log_file || names.contains(&renamed_index) {
+        return Ok(());
+    }
+
+    let index = partition_dir.file(FileKind::OffsetIndex, base);
+    partition_dir.disk.remove(&index)
 }
 
 /// Removes the `.swap` files of a segment if the `.log` file with the same base offset ends later.
@@ -151,6 +163,8 @@ fn remove_outdated_swap(partition_dir: &PartitionDir, quarantine: Quarantine<'_>
     }
 
     quarantine.link(Reason::Recovery, [swap])?;
+    // The `.log.swap` file is removed last, and each step is synced. A crash could otherwise leave
+    // only its indexes, which the next start would install beside the current `.log` file.
     for kind in FileKind::ALL.into_iter().rev() {
         partition_dir.disk.remove(&swap_dir.file(kind, base))?;
         partition_dir.disk.sync_dir(&partition_dir.path())?;
@@ -191,16 +205,26 @@ fn remove_replaced(
     swap: &Path,
 ) -> Result<()> {
     let offsets = base..next_offset(swap, base)?;
-    let mut replaced = segment_files(&file_names(&partition_dir.path())?);
-    replaced.retain(|(kind, other)| offsets.contains(other) && *kind != FileKind::Snapshot);
 
-    let path = |(kind, other): &(FileKind, i64)| partition_dir.file(*kind, *other);
-    let logs = replaced.iter().filter(|(kind, _)| *kind == FileKind::Log);
-    quarantine.link(Reason::Recovery, logs.map(path))?;
+    let mut replaced_files = Vec::new();
+    let mut replaced_logs = Vec::new();
+    for (kind, file_base) in segment_files(&file_names(&partition_dir.path())?) {
+        if !offsets.contains(&file_base) || kind == FileKind::Snapshot {
+            continue;
+        }
 
-    replaced
-        .iter()
-        .try_for_each(|file| partition_dir.disk.remove(&path(file)))
+        let path = partition_dir.file(kind, file_base);
+        if kind == FileKind::Log {
+            replaced_logs.push(path.clone());
+        }
+        replaced_files.push(path);
+    }
+
+    quarantine.link(Reason::Recovery, replaced_logs)?;
+    for path in &replaced_files {
+        partition_dir.disk.remove(path)?;
+    }
+    Ok(())
 }
 
 /// Returns the offset after the last readable batch of a file. It is above `base` even if the file

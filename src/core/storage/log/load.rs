@@ -15,6 +15,13 @@
 //! A *damaged range* consists of offsets whose batches are corrupt or lost. A *marked* segment is
 //! known to have one, so recovery scans it even after a clean shutdown. The *quarantine* is a
 //! directory that keeps the segment files which loading removes.
+//!
+//! `recover` has four steps:
+//!
+//! 1. It reads the small files: the list of marked segments, and the leader epochs.
+//! 2. It corrects the segment list for lost files and overlapping segments.
+//! 3. It recovers the segments, which determines the start and the end of the log.
+//! 4. It builds the `Log`, and restores the state that needs one: producers, epochs and damage.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -27,8 +34,8 @@ use arc_swap::ArcSwap;
 use ottla_base::ids;
 
 use super::Log;
+use super::damaged_segments::{self, MarkedDamage};
 use super::deferred_io::DeferredIo;
-use super::integrity::{self, MarkedDamage};
 use super::leftovers::finish_interrupted_changes;
 use super::listing::{bases_of, offsets_of, segment_files};
 use super::overlap::{Overlaps, hash_of};
@@ -110,31 +117,37 @@ impl UnrecoveredLog {
 
     /// Reads the list of damaged segments that the previous process has left, if there is one.
     fn marked_damage(&self) -> Result<MarkedDamage> {
-        if !self.has_file(integrity::DAMAGED_SEGMENTS_FILE_NAME) {
+        if !self.has_file(damaged_segments::DAMAGED_SEGMENTS_FILE_NAME) {
             return Ok(MarkedDamage::default());
         }
-        integrity::marked_damage(&self.dir)
+        damaged_segments::marked_damage(&self.dir)
     }
 
-    /// Recovers the log if necessary and makes it available.
+    /// Recovers the log if necessary and makes it available. `as_written` has the entries of the
+    /// checkpoint files, whose log start offset is not confirmed yet.
     pub(crate) fn recover(
         mut self,
-        mut checkpointed: Checkpointed,
+        as_written: Checkpointed,
         deferred_io: Arc<DeferredIo>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
         let mut marked = self.marked_damage()?;
-        let (epochs, has_invalid_epochs) = self.load_epochs()?;
+        let valid_epochs = self.load_epochs()?;
+        let has_invalid_epochs = valid_epochs.is_none();
+        let epochs = valid_epochs.unwrap_or_else(|| EpochCache::empty(Arc::clone(&self.dir)));
+        // Recovery changes the cache, but the later comparison needs the entries of the file.
         let checkpointed_epochs = Arc::clone(epochs.entries());
-        let unconfirmed_start = checkpointed.log_start;
-        checkpointed.log_start = self.confirmed_log_start(&checkpointed, &epochs);
+        let checkpointed = Checkpointed {
+            log_start: self.confirmed_log_start(&as_written, &epochs),
+            ..as_written
+        };
 
         // Complete the segment list. The segments that stand for lost files are marked, so that
         // recovery reports their offsets as damaged.
         let lost = self.restore_lost_files(&checkpointed, &epochs, now_ms)?;
         marked.segments.extend(lost);
         let gaps = self.resolve_overlaps(&checkpointed, now_ms)?;
-        let placeholder = self.restore_start(&checkpointed, unconfirmed_start, &epochs, now_ms)?;
+        let placeholder = self.create_placeholder(&as_written, &epochs, now_ms)?;
         marked.segments.extend(placeholder);
 
         let recovered = self.recover_segments(epochs, &marked, &checkpointed, now_ms)?;
@@ -149,6 +162,7 @@ impl UnrecoveredLog {
             log.restore_cleaned_offset(cleaned_to);
         }
         log.load_producers(snapshots)?;
+
         // The epoch file has no checksum. Comparing it with the last batch is the only check at
         // startup.
         if has_invalid_epochs || log.contradicts_last_batch(&checkpointed_epochs)? {
@@ -183,13 +197,12 @@ impl UnrecoveredLog {
             &mut epochs,
             *checkpointed,
         );
-        recovery.is_state_incomplete = marked.has_skipped_damage;
-        let mut segments = recovery.run(self.segments.clone(), &marked.segments)?;
+        let mut segments = recovery.run(self.segments.clone(), marked)?;
         let Recovery {
             mut damaged_ranges,
             mut end_offset,
             mut may_have_removed,
-            is_state_incomplete,
+            has_incomplete_state,
             ..
         } = recovery;
 
@@ -220,7 +233,8 @@ impl UnrecoveredLog {
 
         Ok(Recovered {
             segments,
-            has_skipped_damage: is_state_incomplete && !damaged_ranges.is_empty(),
+            // Once the damage is gone, no repair can complete the state.
+            has_skipped_damage: has_incomplete_state && !damaged_ranges.is_empty(),
             damaged_ranges,
             marked_segments: marked.segments.clone(),
             may_have_removed,
@@ -298,10 +312,9 @@ impl UnrecoveredLog {
     /// Creates a placeholder if the leader epochs start before the first segment, and returns its
     /// base offset. Otherwise, the log would start later, and as a leader make its followers delete
     /// their copies. See [`Log::missing_start`].
-    fn restore_start(
+    fn create_placeholder(
         &mut self,
         checkpointed: &Checkpointed,
-        unconfirmed_start: i64,
         epochs: &EpochCache,
         now_ms: i64,
     ) -> Result<Option<i64>> {
@@ -311,7 +324,7 @@ impl UnrecoveredLog {
 
         // Records below the checkpointed log start offset were deleted on purpose, and are not
         // missing.
-        let start = first_epoch.start_offset.max(unconfirmed_start);
+        let start = first_epoch.start_offset.max(checkpointed.log_start);
         let first_segment = self.segments.first();
         // Without any segment, only a clean shutdown shows where the log ended: at its recovery
         // point.
@@ -336,7 +349,7 @@ impl UnrecoveredLog {
             created => created?,
         };
         if let Some(first) = first_segment {
-            placeholder.date_like(first)?;
+            placeholder.copy_modified_time_from(first)?;
         }
 
         self.segments.insert(0, Arc::new(placeholder));
@@ -353,7 +366,8 @@ impl UnrecoveredLog {
         epochs: &EpochCache,
         now_ms: i64,
     ) -> Result<Vec<i64>> {
-        let log_start = epochs
+        // The leader epochs reach back to the first offset that the log must have.
+        let first_epoch_start = epochs
             .entries()
             .first()
             .map_or(0, |first| first.start_offset);
@@ -364,7 +378,7 @@ impl UnrecoveredLog {
             let index = self
                 .segments
                 .partition_point(|segment| segment.base_offset() < base);
-            let is_needed = self.needs_orphan(base, index, log_start, checkpointed);
+            let is_needed = self.needs_orphan(base, index, first_epoch_start, checkpointed);
 
             match self.indexes_modified(base) {
                 Some(modified) if is_needed => {
@@ -384,7 +398,7 @@ impl UnrecoveredLog {
         &self,
         base: i64,
         index: usize,
-        log_start: i64,
+        first_epoch_start: i64,
         checkpointed: &Checkpointed,
     ) -> bool {
         // Compaction may have merged the records into the previous segment.
@@ -398,11 +412,11 @@ impl UnrecoveredLog {
             return false;
         }
 
-        // The segment is needed only if it had offsets from the log start on. The last one
-        // reached at least the recovery point.
+        // The segment is needed only if it had offsets that the leader epochs cover. It ended at
+        // the next segment or, if it was the last one, no earlier than the recovery point.
         let next = self.segments.get(index);
         let end = next.map_or(checkpointed.recovery_point, |next| next.base_offset());
-        end > base.max(log_start)
+        end > base.max(first_epoch_start)
     }
 
     /// Returns the modification time of the time index at `base`, or `None` if that or the offset
@@ -458,19 +472,20 @@ impl UnrecoveredLog {
         }
     }
 
-    /// Loads the leader epochs. If the file is invalid, returns an empty cache and true.
-    fn load_epochs(&self) -> Result<(EpochCache, bool)> {
+    /// Loads the leader epochs. Returns `None` if their file is invalid.
+    fn load_epochs(&self) -> Result<Option<EpochCache>> {
         if !self.has_file(epoch_cache::FILE_NAME) {
-            return Ok((EpochCache::empty(Arc::clone(&self.dir)), false));
+            return Ok(Some(EpochCache::empty(Arc::clone(&self.dir))));
         }
 
         match EpochCache::load(Arc::clone(&self.dir)) {
+            Ok(epochs) => Ok(Some(epochs)),
             Err(error) if error.is_damage() => {
                 let partition = &self.identity.topic_partition;
                 tracing::warn!(%partition, %error, "discarded invalid leader epoch checkpoint");
-                Ok((EpochCache::empty(Arc::clone(&self.dir)), true))
+                Ok(None)
             }
-            loaded => Ok((loaded?, false)),
+            Err(error) => Err(error),
         }
     }
 
@@ -596,14 +611,22 @@ impl Recovered {
 
         // A backup of a running node can copy the last segment first and the checkpoints later. The
         // checkpoints then cover records that the copy of the segment never had, and these records
-        // count as unsynced. This does not apply to a marked segment, whose damage an earlier run
-        // has already classified.
-        let missing_end = self.damaged_ranges.last().filter(|range| {
-            range.next_offset == self.end_offset
-                && !self.marked_segments.contains(&range.segment_base)
-                && is_missing_end(&self.segments, range)
-        });
-        missing_end.map_or(synced_end, |range| range.first_offset.min(synced_end))
+        // count as unsynced.
+        match self.start_of_missing_end() {
+            Some(first_missing) => first_missing.min(synced_end),
+            None => synced_end,
+        }
+    }
+
+    /// Returns the first missing offset if the last file of the log only ends early. Ignores a
+    /// marked segment, whose damage an earlier run has already classified. Blocks.
+    fn start_of_missing_end(&self) -> Option<i64> {
+        let range = self.damaged_ranges.last()?;
+        let reaches_log_end = range.next_offset == self.end_offset;
+        if !reaches_log_end || self.marked_segments.contains(&range.segment_base) {
+            return None;
+        }
+        is_missing_end(&self.segments, range).then_some(range.first_offset)
     }
 
     /// Returns the end offset of the last segment that was loaded without recovery, or 0 if there

@@ -8,6 +8,15 @@
 //!   it.
 //! - A *placeholder* is an empty segment that startup creates in place of the first segments of a
 //!   log if all their files are gone.
+//!
+//! Records can disappear in three ways, and this file has one `impl` block for each:
+//!
+//! 1. A file is removed while the broker runs. It is restored from its open descriptor, or its
+//!    offsets become a damaged range.
+//! 2. Segments at the start or the end are removed while the broker is stopped. Startup detects
+//!    that, and the repair asks the log which offsets are affected.
+//! 3. Offsets are missing in the middle of the log. They are a suspected gap until the repair has
+//!    compared them with the other replicas.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -40,6 +49,7 @@ struct SegmentGaps {
     is_compacted: bool,
 }
 
+/// Files that were removed from the running log.
 impl Log {
     /// Replaces the missing files of all segments, and returns whether there were any. A file that
     /// is still open is written again. Otherwise, the records of a `.log` file become a damaged
@@ -161,7 +171,7 @@ impl Log {
         self.disk().truncate(&file, &segment.log().path(), size)?;
         // Retention uses the modification time for a segment without readable timestamps.
         if let Some(next) = next {
-            segment.date_like(next)?;
+            segment.copy_modified_time_from(next)?;
         }
 
         if size > 0
@@ -192,20 +202,26 @@ impl Log {
         file.close();
         Ok(true)
     }
+}
 
-    /// Returns the offsets of the first segment whose records are all damaged or missing. Without
-    /// damage, returns the first offset of a gap that startup has found between two segments, until
-    /// the repair has examined it.
+/// Whole segments that are missing.
+impl Log {
+    /// Returns offsets that show that the log lacks a whole segment. The repair looks them up on
+    /// the other replicas.
     pub fn missing_segment(&self) -> Option<Range<i64>> {
         let damaged_ranges = self.damage.ranges();
         let segments = self.segments.load();
         let start = self.local_start_offset();
 
+        // Startup has found a gap between two segments, which the repair has not examined yet. The
+        // log remembers only where gaps start, so the result is that single offset.
         if damaged_ranges.is_empty() && self.gaps.has_gap_between_segments() {
-            let first = start.max(*self.suspected_gaps()?.start());
-            return Some(first..first + 1);
+            let suspected_starts = self.suspected_gaps()?;
+            let gap_start = start.max(*suspected_starts.start());
+            return Some(gap_start..gap_start + 1);
         }
 
+        // Otherwise, a segment is missing if one damaged range covers its whole file.
         let covers_segment = |range: &&DamagedRange| {
             let segment = segments.get(index_of(&segments, range.segment_base));
             range.position == 0
@@ -260,7 +276,10 @@ impl Log {
         let segment_count = 1;
         self.remove_oldest(&writer, has_remote_copies, segment_count, now_ms)
     }
+}
 
+/// Offset gaps.
+impl Log {
     /// Asks the repair to search the other replicas for the offset gap that starts at `offset`. The
     /// gap is no proof of a loss, because the log may have been compacted on another broker, or
     /// under another cleanup policy. Readers skip it meanwhile.
@@ -319,17 +338,20 @@ impl Log {
         let mut between = Vec::new();
 
         for segment in segments.iter().skip(index_of(&segments, offset)).rev() {
-            let SegmentGaps {
-                mut gaps,
-                is_compacted,
-            } = self.offset_gaps_of(segment)?;
-            let end_offset = segment.next_offset()?;
-            if let Some(gap) = gaps.pop_if(|gap| gap.start >= end_offset) {
-                between.push(end_offset..gap.end);
-            }
+            let SegmentGaps { gaps, is_compacted } = self.offset_gaps_of(segment)?;
+            let batches_end = segment.next_offset()?;
 
-            // The remaining gaps are inside the segment.
-            if is_compacted || !gaps.is_empty() {
+            // Only the last gap can lie between this segment and the next one.
+            let inner_gaps = match gaps.as_slice() {
+                [inner @ .., last] if last.start >= batches_end => {
+                    between.push(batches_end..last.end);
+                    inner
+                }
+                all => all,
+            };
+
+            let appears_compacted = is_compacted || !inner_gaps.is_empty();
+            if appears_compacted {
                 break;
             }
         }
@@ -342,17 +364,23 @@ impl Log {
         let _writer = self.lock_writer();
         let segments = self.segments();
 
-        if let Some(segment) = segments.get(index_of(&segments, gap.start))
-            && let Some((size, end_offset)) = self.extent_of(segment)
-            && (segment.next_offset()?..end_offset) == gap
-        {
-            let mut damaged_ranges = self.damage.ranges().to_vec();
-            let mut in_segment = self.damage_in(segment);
-            // The range has offsets but no bytes, and lies at the end of the file.
-            in_segment.push(damaged(segment, size..size, gap));
-            merge(&mut damaged_ranges, segment, in_segment);
-            self.set_damaged_ranges(damaged_ranges);
+        let Some(segment) = segments.get(index_of(&segments, gap.start)) else {
+            return Ok(());
+        };
+        let Some((size, end_offset)) = self.extent_of(segment) else {
+            return Ok(());
+        };
+        let current_gap = segment.next_offset()?..end_offset;
+        if current_gap != gap {
+            return Ok(());
         }
+
+        let mut damaged_ranges = self.damage.ranges().to_vec();
+        let mut in_segment = self.damage_in(segment);
+        // The range has offsets but no bytes, and lies at the end of the file.
+        in_segment.push(damaged(segment, size..size, gap));
+        merge(&mut damaged_ranges, segment, in_segment);
+        self.set_damaged_ranges(damaged_ranges);
         Ok(())
     }
 
@@ -367,8 +395,9 @@ impl Log {
         self.gaps.clear_suspected(examined);
     }
 
-    /// Returns the offset gaps of the last segment with any, among the segments that overlap
-    /// `offsets`. Blocks.
+    /// Searches the segments that overlap `offsets` backwards, and returns the offset gaps of the
+    /// first one that has any. Unlike [`Log::gaps_between_segments`], this includes the gaps inside
+    /// a segment. Blocks.
     ///
     /// Omits the gaps before a batch from which compaction has removed records. The removed
     /// records may have been tombstones, so filling an earlier gap could bring back deleted keys.

@@ -35,7 +35,7 @@
 //! loading      load
 //! operations   append, read, timestamps, roll (and flushing), close, retention, truncate,
 //!              producers, epochs, tiering, segment_output, segment_swap;
-//!              for damage: integrity, extent, missing, unsynced, repair
+//!              for damage: integrity, damaged_segments, extent, missing, unsynced, repair
 //! Log          this file, and deferred_io
 //! parts        state
 //! files        listing, checkpointed, leftovers, scan, overlap, replay, recovery
@@ -55,6 +55,7 @@
 pub mod append;
 mod checkpointed;
 mod close;
+mod damaged_segments;
 mod deferred_io;
 mod epochs;
 mod extent;
@@ -148,6 +149,13 @@ pub struct LogIdentity {
     pub dir_id: Uuid,
 }
 
+/// Result of [`Log::raise_high_watermark_without_lock`].
+pub struct RaisedHighWatermark {
+    pub high_watermark: i64,
+    /// If this is false, the caller must call [`Log::advance_last_stable_offset`].
+    pub is_last_stable_current: bool,
+}
+
 /// State of a producer for DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerSummary {
@@ -203,7 +211,8 @@ impl Log {
         self.config.load_full()
     }
 
-    /// Reads a setting without writing the reference count that all logs of the topic share.
+    /// Reads one setting. This is cheaper than [`Log::config`], which clones an `Arc` that all logs
+    /// of the topic share.
     pub fn setting<T>(&self, read: impl FnOnce(&LogConfig) -> T) -> T {
         read(&self.config.load())
     }
@@ -267,18 +276,17 @@ impl Log {
 
     /// Advances the high watermark, at most to the log end, and returns it.
     pub fn raise_high_watermark(&self, to: i64) -> i64 {
-        let (high_watermark, is_settled) = self.lift_high_watermark(to);
-        if !is_settled {
+        let raised = self.raise_high_watermark_without_lock(to);
+        if !raised.is_last_stable_current {
             self.advance_last_stable_offset();
         }
 
-        high_watermark
+        raised.high_watermark
     }
 
-    /// Like [`Log::raise_high_watermark`], without taking a lock. If the second value is false, the
-    /// last stable offset may have to advance, and the caller must call
-    /// [`Log::advance_last_stable_offset`].
-    pub fn lift_high_watermark(&self, to: i64) -> (i64, bool) {
+    /// Like [`Log::raise_high_watermark`], but leaves the update of the last stable offset, which
+    /// needs the append lock, to the caller.
+    pub fn raise_high_watermark_without_lock(&self, to: i64) -> RaisedHighWatermark {
         let to = to.min(self.log_end_offset());
         let previous = self.offsets.raise_high_watermark(to);
         // Request a checkpoint, unless the log has no checkpoint entries, like the metadata log.
@@ -288,8 +296,10 @@ impl Log {
 
         // Without open transactions, the last stable offset follows the high watermark and does not
         // need an update.
-        let is_settled = to <= previous || self.offsets.is_stable();
-        (to.max(previous), is_settled)
+        RaisedHighWatermark {
+            high_watermark: to.max(previous),
+            is_last_stable_current: to <= previous || self.offsets.is_stable(),
+        }
     }
 
     /// Advances the last stable offset past transactions whose markers are below the high

@@ -68,18 +68,23 @@ impl Overlaps<'_> {
     pub fn resolve(&self, segments: &mut Segments) -> Result<Vec<Range<i64>>> {
         let mut missing = Vec::new();
         let mut index = 0;
-        while let Some([segment, later @ ..]) = segments.get(index..)
-            && let Some(next_base) = later.first().map(|next| next.base_offset())
-        {
-            match self.confirmed_end(segment, later, next_base)? {
-                Some(end) if end > next_base => {
+        while let Some([segment, later @ ..]) = segments.get(index..) {
+            let Some(next) = later.first() else {
+                break;
+            };
+            let next_base = next.base_offset();
+
+            if let Some(end) = self.confirmed_end(segment, later, next_base)? {
+                if end > next_base {
                     let remaining = self.remove_covered(segment, end, later, &mut missing)?;
-                    segments.splice(index + 1.., remaining);
-                    // A gap may follow the segment now.
+                    segments.truncate(index + 1);
+                    segments.extend(remaining);
+                    // Examine the same segment again, because a gap may follow it now.
                     continue;
                 }
-                Some(end) if end < next_base => missing.push(end..next_base),
-                _ => {}
+                if end < next_base {
+                    missing.push(end..next_base);
+                }
             }
 
             segment.release();
@@ -132,6 +137,7 @@ impl Overlaps<'_> {
         let mut walk = BatchIter::batches(&file, 0, segment.size_bytes());
 
         let mut end = segment.base_offset();
+        // The latest batch, if only its own offset field says that it reaches the next segment.
         let mut unconfirmed = None;
         while let Some(next) = walk.next_complete() {
             let (positioned, _) = next.map_err(|error| segment.walk_failed(error))?;
@@ -144,8 +150,10 @@ impl Overlaps<'_> {
             }
 
             // A batch that skips offsets to reach the next segment may only have a damaged offset.
-            let skips_to_next_segment = first > end && end <= next_base && last >= next_base;
-            unconfirmed = skips_to_next_segment.then_some(positioned);
+            // A further batch in the right order confirms it.
+            let follows_gap = first > end;
+            let crosses_next_base = end <= next_base && next_base <= last;
+            unconfirmed = (follows_gap && crosses_next_base).then_some(positioned);
             end = positioned.batch.next_offset();
         }
 
@@ -160,7 +168,7 @@ impl Overlaps<'_> {
 
     /// Moves the `later` segments that start before `end` to the quarantine, and those that the
     /// same truncation has removed. Returns the remaining ones, after a new segment with the
-    /// covered batches from `end` on.
+    /// covered batches from `end` on. A gap before those batches is added to `missing`.
     fn remove_covered(
         &self,
         segment: &Segment,
@@ -171,13 +179,8 @@ impl Overlaps<'_> {
         let covered_count = later.partition_point(|later| later.base_offset() < end);
         let (covered, rest) = later.split_at(covered_count);
 
-        // If a covered segment has diverged from `segment`, a truncation had removed it, together
-        // with the segments after it. Those start in an epoch from the diverged one up to, but not
-        // including, the last epoch of `segment`. Without a divergence, the range is empty: a lower
-        // epoch alone proves nothing, because epochs also decrease after a restore of older
-        // metadata.
         let epoch = last_epoch(segment, end)?;
-        let truncated_epochs = diverged_epoch(segment, covered)?.unwrap_or(epoch)..epoch;
+        let truncated_epochs = truncated_epochs(segment, covered, epoch)?;
         let (truncated, mut remaining) = partition_by_first_epoch(rest, &truncated_epochs)?;
 
         let removed = || covered.iter().chain(&truncated);
@@ -327,23 +330,47 @@ fn first_intact(segment: &Segment, offset: i64) -> Result<Option<PositionedBatch
     Ok(None)
 }
 
-/// Returns the first leader epoch of a covered segment, if `segment` has a batch of another epoch
-/// at the same offset. A truncation has then removed the covered one.
-fn diverged_epoch(segment: &Segment, covered: &[Arc<Segment>]) -> Result<Option<i32>> {
-    for covered in covered {
-        // Compaction may have removed batches from either segment, and `find` then returns a later
-        // one. So look up the offset in both directions, and compare the epochs only if the two
-        // batches overlap.
-        if let Some(old) = find(covered, covered.base_offset())?
-            && let Some(new) = find(segment, old.first_offset())?
-            && let Some(same_offset) = find(covered, new.first_offset())?
-            && same_offset.first_offset() <= new.batch.last_offset()
-            && same_offset.batch.leader_epoch() != new.batch.leader_epoch()
-        {
-            return Ok(Some(old.batch.leader_epoch()));
+/// Returns the leader epochs whose segments a truncation had removed before the copy brought them
+/// back. `final_epoch` is the epoch in which `segment` ends.
+///
+/// Suppose that a follower had segments of epochs 3 and 4, truncated them, and then appended
+/// batches of epoch 5 to `segment`. A covered segment has epoch 3 where `segment` has epoch 5, and
+/// the result is `3..5`.
+///
+/// Without such a divergence, the range is empty. A lower epoch alone proves nothing, because
+/// epochs also decrease after a restore of older metadata.
+fn truncated_epochs(
+    segment: &Segment,
+    covered: &[Arc<Segment>],
+    final_epoch: i32,
+) -> Result<Range<i32>> {
+    for candidate in covered {
+        if let Some(first_epoch) = first_epoch_if_diverged(candidate, segment)? {
+            return Ok(first_epoch..final_epoch);
         }
     }
-    Ok(None)
+    Ok(final_epoch..final_epoch)
+}
+
+/// Returns the first leader epoch of `covered`, if it and `covering` have different epochs at the
+/// same offset.
+fn first_epoch_if_diverged(covered: &Segment, covering: &Segment) -> Result<Option<i32>> {
+    let Some(first) = find(covered, covered.base_offset())? else {
+        return Ok(None);
+    };
+
+    // Compaction may have removed batches from either segment, and `find` then returns a later one.
+    // So look up the offset in both directions, and compare the epochs only if the batches overlap.
+    let Some(in_covering) = find(covering, first.first_offset())? else {
+        return Ok(None);
+    };
+    let Some(in_covered) = find(covered, in_covering.first_offset())? else {
+        return Ok(None);
+    };
+
+    let batches_overlap = in_covered.first_offset() <= in_covering.batch.last_offset();
+    let epochs_differ = in_covered.batch.leader_epoch() != in_covering.batch.leader_epoch();
+    Ok((batches_overlap && epochs_differ).then_some(first.batch.leader_epoch()))
 }
 
 /// Returns the leader epoch of the batch that ends at `end`, or −1 if it cannot be found.

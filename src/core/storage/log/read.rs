@@ -189,6 +189,9 @@ impl Log {
         let mut options = *options;
         loop {
             let result = self.read_recording_damage(&options)?;
+
+            // The first batch normally contains the requested offset. If it starts later, the
+            // skipped offsets need an explanation.
             let skipped = options.offset..result.first_offset;
             if skipped.is_empty() {
                 return Ok(result);
@@ -205,7 +208,8 @@ impl Log {
             // Repeat the read with verification if it has relied on an unchecked index, or if the
             // log was never compacted.
             let was_index_trusted = self.distrust_index_at(options.offset);
-            if !was_index_trusted && !self.is_uncompacted() {
+            let may_be_damage = was_index_trusted || self.is_uncompacted();
+            if !may_be_damage {
                 return Ok(result);
             }
             options.verify = true;
@@ -284,10 +288,12 @@ impl Log {
         }
 
         result.first_offset = span.first.first_offset();
+        // If the read is exactly the batch that the reader has in memory, it can use that copy.
         result.new_batch = options
             .new_batch
             .filter(|new| new.header.base_offset == result.first_offset && new.size_bytes() == len)
             .cloned();
+        // A read stays within one segment, so the reader must learn if it may read a later one.
         result.has_more = segments
             .last()
             .is_some_and(|last| last.base_offset() > offset && last.base_offset() < bound_offset);
@@ -447,7 +453,7 @@ fn locate(
             return Ok(None);
         }
 
-        let end = bound_position(
+        let end_position = bound_position(
             segments,
             index,
             bound_offset,
@@ -455,10 +461,11 @@ fn locate(
             damaged_ranges,
             blocking,
         )?;
-        let first = match last_batch(segment, options, end, log_end)? {
-            None => segment.find_next_read(offset, end, damaged_ranges, blocking)?,
-            last => last,
-        };
+        // Most reads request the last batch of the log, which needs no index lookup.
+        let mut first = last_batch(segment, options, end_position, log_end)?;
+        if first.is_none() {
+            first = segment.find_next_read(offset, end_position, damaged_ranges, blocking)?;
+        }
         let Some(first) = first else {
             continue;
         };
@@ -475,7 +482,7 @@ fn locate(
             index,
             segment: Arc::clone(segment),
             first,
-            end: next_damage.map_or(end, |position| position.min(end)),
+            end: next_damage.map_or(end_position, |position| position.min(end_position)),
         }));
     }
     Ok(None)
@@ -552,7 +559,10 @@ fn upper_offset(
     let end = span.first.position + len;
     let index = span.segment.offset_index();
     let split = index.split_at(blocking, |entry| u64::from(entry.position) < end);
-    if let Some(entry) = span.segment.unless_truncated(split, blocking)?.after
+    if let Some(entry) = span
+        .segment
+        .entries_or_empty_if_truncated(split, blocking)?
+        .after
         && span.segment.is_valid_entry(entry, blocking)?
     {
         return Ok(entry.offset);

@@ -17,15 +17,22 @@
 //! A *trusted* segment is one that was synced with its indexes, and is loaded without a scan. The
 //! *quarantine* is a directory that keeps removed data for an operator. A *placeholder* is an empty
 //! segment that stands for missing segments at the start of the log.
+//!
+//! `Recovery::run` first removes the last segments if a power failure has left them without a
+//! batch. Each segment that is not trusted then goes through three steps:
+//!
+//! 1. A scan finds its intact batches, and the damaged ranges between them.
+//! 2. The bytes after the last intact batch are classified as a `Tail`, and truncated if torn.
+//! 3. A replay of the intact batches rebuilds the indexes, the epochs and the producer state.
 
 #![deny(clippy::indexing_slicing)]
 
-use std::collections::BTreeSet;
 use std::io::{Seek, SeekFrom};
 use std::ops::Range;
 use std::sync::Arc;
 
 use super::checkpointed::Checkpointed;
+use super::damaged_segments::MarkedDamage;
 use super::leftovers::finish_interrupted_changes;
 use super::listing::offsets_of;
 use super::replay::{at_last_segment, replay};
@@ -80,7 +87,7 @@ pub(super) struct Recovery<'a> {
     pub damaged_ranges: Vec<DamagedRange>,
     /// Whether the producer state or a transaction index was built without the damaged batches, by
     /// this process or an earlier one.
-    pub is_state_incomplete: bool,
+    pub has_incomplete_state: bool,
     /// End offset of the last processed segment.
     pub end_offset: i64,
 }
@@ -106,15 +113,17 @@ impl<'a> Recovery<'a> {
             producers: ProducerState::default(),
             may_have_removed: false,
             damaged_ranges: Vec::new(),
-            is_state_incomplete: false,
+            has_incomplete_state: false,
             end_offset: 0,
         }
     }
 
     /// Recovers the segments and returns the remaining ones. Afterwards, `end_offset` is the log
-    /// end offset and `damaged_ranges` contains the damaged ranges. `marked` are the base offsets
-    /// of segments with known damage.
-    pub fn run(&mut self, mut segments: Segments, marked: &BTreeSet<i64>) -> Result<Segments> {
+    /// end offset and `damaged_ranges` contains the damaged ranges. `marked` is the damage that was
+    /// known before.
+    pub fn run(&mut self, mut segments: Segments, marked: &MarkedDamage) -> Result<Segments> {
+        self.has_incomplete_state = marked.has_skipped_damage;
+
         let trusted = trusted_count(&segments, &self.checkpointed);
         if let Some(first_unsynced) = segments.get(trusted) {
             self.synced_below = first_unsynced.base_offset();
@@ -124,7 +133,7 @@ impl<'a> Recovery<'a> {
         for (index, segment) in segments.iter().enumerate() {
             let base = segment.base_offset();
             let next_base = segments.get(index + 1).map(|next| next.base_offset());
-            let is_marked = marked.contains(&base);
+            let is_marked = marked.segments.contains(&base);
 
             let is_trusted = index < trusted && !is_marked && has_usable_indexes(segment);
             if is_trusted && let Some(end_offset) = self.trusted_end(segment, next_base)? {
@@ -181,32 +190,34 @@ impl<'a> Recovery<'a> {
     /// batches of the new one. If the new segment stayed, its base offset would make the torn end
     /// of the previous segment count as damage in the middle of the log.
     fn remove_torn_segments(&mut self, segments: &mut Segments) -> Result<()> {
-        let mut count = segments.len();
-        // Go backwards over the segments without a valid batch, as long as the segment before them
-        // is unsynced. They are removed only once a segment with a lost end is found before them.
-        while let Some([previous, last]) = segments.get(..count).and_then(|rest| rest.last_chunk())
-            && !self.is_synced(previous)
-            && !self.has_valid_batch(last)?
-        {
-            count -= 1;
+        // Examine each pair of adjacent segments, starting at the end of the log.
+        for index in (1..segments.len()).rev() {
+            let Some([previous, candidate]) = segments.get(index - 1..=index) else {
+                break;
+            };
+            if self.is_synced(previous) || self.has_valid_batch(candidate)? {
+                break;
+            }
 
             // In a compacted log, missing offsets alone are no sign of a lost end.
-            let end = self.scan(previous, Some(last.base_offset()))?.end;
-            let has_lost_end = end.offset < last.base_offset()
+            let end = self.scan(previous, Some(candidate.base_offset()))?.end;
+            let has_lost_end = end.offset < candidate.base_offset()
                 && (self.is_uncompacted || end.position < previous.size_bytes());
             if !has_lost_end {
+                // The candidate stays, unless an earlier segment turns out to have lost its end.
                 continue;
             }
 
             // A read error is not a torn write, and the repair needs the base offset of the next
             // segment.
             match check_readable(previous, end.position) {
+                Ok(()) => {}
                 Err(error) if error.is_damage() => break,
-                read => read?,
+                Err(error) => return Err(error),
             }
 
             self.may_have_removed = true;
-            for torn in segments.drain(count..).rev() {
+            for torn in segments.drain(index..).rev() {
                 torn.mark_deleted()?;
             }
             finish_interrupted_changes(self.dir, self.quarantine)?;
@@ -267,11 +278,10 @@ impl<'a> Recovery<'a> {
 
         // If the segment is marked or the last one, or a crash can have torn it, missing offsets at
         // its end need no further evidence of a loss.
-        let is_synced = self.is_synced(segment);
-        let may_be_torn = self.is_uncompacted && !is_synced && self.checkpointed.recovery_point > 0;
-        let is_gap_loss = may_be_torn || is_marked || next_base.is_none();
+        let is_last = next_base.is_none();
+        let gap_proves_loss = is_marked || is_last || self.may_have_lost_end(segment);
 
-        match self.classify_tail(segment, end, known_end, is_gap_loss)? {
+        match self.classify_tail(segment, end, known_end, gap_proves_loss)? {
             Tail::Intact { end_offset } => self.end_offset = end_offset,
             Tail::Damaged { end_offset } => {
                 let positions = end.position..segment.size_bytes();
@@ -289,30 +299,40 @@ impl<'a> Recovery<'a> {
         // Do not create missing index files of the last segment: with thousands of small logs, this
         // would take most of the recovery time. The next roll or clean shutdown creates them. A
         // placeholder for missing segments never gets them.
-        let is_closed = (next_base.is_some() && !(is_marked && segment.is_placeholder()))
-            || segment.has_some_index();
+        let is_placeholder = is_marked && segment.is_placeholder();
+        let needs_index_files = (!is_last && !is_placeholder) || segment.has_offset_or_time_index();
+        segment.finish_rebuild(&aborts, needs_index_files, self.index_durability(segment))
+    }
 
-        // No flush syncs a segment below the recovery point again, and the next start trusts its
-        // indexes.
-        let durability = if is_synced || self.end_offset <= self.checkpointed.recovery_point {
+    /// Returns whether a crash is the likely cause if offsets are missing at the end of a segment:
+    /// the segment was not synced, and the log is not known to be compacted. A recovery point of 0
+    /// may mean that the checkpoint has no entry, so it does not show that the segment is unsynced.
+    fn may_have_lost_end(&self, segment: &Segment) -> bool {
+        self.is_uncompacted && !self.is_synced(segment) && self.checkpointed.recovery_point > 0
+    }
+
+    /// Returns whether the rebuilt indexes of the segment that ends at `self.end_offset` must be
+    /// synced now. No flush syncs a segment below the recovery point again, and the next start
+    /// trusts its indexes.
+    fn index_durability(&self, segment: &Segment) -> Durability {
+        if self.is_synced(segment) || self.end_offset <= self.checkpointed.recovery_point {
             Durability::Synced
         } else {
             Durability::Unsynced
-        };
-        segment.finish_rebuild(&aborts, is_closed, durability)
+        }
     }
 
     /// Classifies the part of a segment after `end`, the end of its last intact batch. `known_end`
     /// is the offset at which the next segment or a clean shutdown says that it ends.
     ///
     /// If the file ends cleanly but too early, compaction may have removed the last batches. That
-    /// gap is damage only if `is_gap_loss`, or if the indexes refer to the missing offsets.
+    /// gap is damage only if `gap_proves_loss`, or if the indexes refer to the missing offsets.
     fn classify_tail(
         &self,
         segment: &Segment,
         end: Boundary,
         known_end: Option<i64>,
-        is_gap_loss: bool,
+        gap_proves_loss: bool,
     ) -> Result<Tail> {
         let has_invalid_bytes = end.position < segment.size_bytes();
         let expected_end =
@@ -328,7 +348,7 @@ impl<'a> Recovery<'a> {
 
         let end_offset = expected_end.unwrap_or(end.offset);
         let has_gap = end.offset < end_offset;
-        if has_gap && (is_gap_loss || segment.indexes_refer_to(end.offset, end_offset)?) {
+        if has_gap && (gap_proves_loss || segment.indexes_refer_to(end.offset, end_offset)?) {
             Ok(Tail::Damaged { end_offset })
         } else {
             Ok(Tail::Intact { end_offset })
@@ -391,16 +411,20 @@ impl<'a> Recovery<'a> {
         }
 
         // The checkpointed recovery point of an open log is kept below its end offset, so it can be
-        // one offset too low. If each batch is synced, add that offset again. The result only shows
-        // that synced records are missing, and the high watermark gives the end of the damage.
-        //
-        // The two confirming files are the high watermark checkpoint and the leader epoch
-        // checkpoint.
-        let synced_end = checkpointed
-            .recovery_point
-            .saturating_add(self.syncs_each_batch.into());
+        // one offset too low. If each batch is synced, that last offset was synced, too.
+        let synced_end = if self.syncs_each_batch {
+            checkpointed.recovery_point.saturating_add(1)
+        } else {
+            checkpointed.recovery_point
+        };
+        if end >= synced_end {
+            return None;
+        }
+
+        // Synced records appear to be missing. The checkpoints of the high watermark and of the
+        // leader epochs must confirm that, and the damage then extends to the high watermark.
         let is_confirmed = end < checkpointed.high_watermark && self.epochs.latest().is_some();
-        (end < synced_end && is_confirmed).then_some(checkpointed.high_watermark)
+        is_confirmed.then_some(checkpointed.high_watermark)
     }
 
     /// Applies the intact batches to the indexes, the leader epochs and the producer state. Returns
@@ -415,8 +439,8 @@ impl<'a> Recovery<'a> {
 
         // A synced transaction index has the entries of the damaged markers, too, unless it was
         // itself rebuilt after the damage.
-        let has_all_aborts = self.is_synced(segment)
-            && !self.is_state_incomplete
+        let is_old_index_complete = self.is_synced(segment)
+            && !self.has_incomplete_state
             && old_aborts.is_ok()
             && segment.has_all_indexes();
         let mut old_aborts = old_aborts.unwrap_or_default();
@@ -428,7 +452,7 @@ impl<'a> Recovery<'a> {
         for range in damaged_ranges {
             self.replay_intact(segment, position..range.position, &mut aborts)?;
 
-            let first_undecided_offset = if has_all_aborts {
+            let first_undecided_offset = if is_old_index_complete {
                 range.first_offset
             } else {
                 self.first_undecided_offset(&old_aborts, &range)
@@ -442,16 +466,20 @@ impl<'a> Recovery<'a> {
         }
         self.replay_intact(segment, position..segment.size_bytes(), &mut aborts)?;
 
-        if !self.producers.has_skipped_damage && !self.is_state_incomplete {
+        // If no replay has ever skipped a batch, this one has seen all abort markers.
+        if !self.producers.has_skipped_damage && !self.has_incomplete_state {
             return Ok(aborts);
         }
 
-        // The replay may have missed abort markers, so the old entries are kept.
+        // The replay may have missed abort markers, so the old entries are kept, except for those
+        // of truncated markers.
         old_aborts.retain(|txn| txn.last_offset < self.end_offset);
-        if has_all_aborts {
+        if is_old_index_complete {
             return Ok(old_aborts);
         }
-        self.is_state_incomplete = true;
+
+        // Neither list is complete. Their union is the best result until the damage is repaired.
+        self.has_incomplete_state = true;
         Ok(AbortedTxn::merged(old_aborts, aborts))
     }
 
@@ -493,22 +521,21 @@ impl<'a> Recovery<'a> {
         // If the old index was built without the damaged markers, an entry that ends after the
         // range may wrongly span a transaction that was committed inside it. Only entries that end
         // inside the range count then.
-        let end = if self.is_state_incomplete {
-            range.next_offset
+        let reliable_marker_offsets = if self.has_incomplete_state {
+            range.first_offset..range.next_offset
         } else {
-            i64::MAX
+            range.first_offset..i64::MAX
         };
-        let later_aborts = old_aborts
-            .iter()
-            .filter(|txn| (range.first_offset..end).contains(&txn.last_offset));
 
         let mut first_undecided = range.first_offset;
         for entry in self.producers.entries() {
             let Some(first_offset) = entry.txn_first_offset else {
                 continue;
             };
-            let is_aborted = later_aborts.clone().any(|txn| {
-                txn.producer_id == entry.producer_id && txn.first_offset <= first_offset
+            let is_aborted = old_aborts.iter().any(|txn| {
+                txn.producer_id == entry.producer_id
+                    && txn.first_offset <= first_offset
+                    && reliable_marker_offsets.contains(&txn.last_offset)
             });
             if !is_aborted {
                 first_undecided = first_undecided.min(first_offset);

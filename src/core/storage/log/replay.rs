@@ -51,21 +51,32 @@ impl Source<'_> {
         self.remove_snapshots_after(offset)?;
         let mut producers = self.load_latest_snapshot(start)?;
 
-        // First replay the batches below the log start offset. They are deleted, but their
-        // producers can still send a retry (KIP-360), so the sequence numbers are needed.
-        //
-        // Transactions that are open at that point are then forgotten. Compaction or damage may
-        // have removed their markers, and they would block the last stable offset forever. A
-        // transaction that really continues is opened again by its next batch.
         if producers.end_offset() <= self.log_start {
-            let deleted_end = self.log_start.min(offset);
-            self.advance(&mut producers, deleted_end, offset, |_, _| Ok(()))?;
-            producers.retain_transactions(|_, _| false);
-            producers.has_skipped_damage = false;
+            self.replay_deleted_batches(&mut producers, offset)?;
         }
 
+        // `offset` is both the target of the replay and the end of the last segment.
         self.advance(&mut producers, offset, offset, at_segment)?;
         Ok(producers)
+    }
+
+    /// Applies the batches below the log start offset. They are deleted, but their producers can
+    /// still send a retry (KIP-360), so the sequence numbers are needed.
+    fn replay_deleted_batches(
+        &mut self,
+        producers: &mut ProducerState,
+        log_end: i64,
+    ) -> Result<()> {
+        let deleted_end = self.log_start.min(log_end);
+        self.advance(producers, deleted_end, log_end, |_, _| Ok(()))?;
+
+        // Forget all open transactions. Compaction or damage may have removed their markers, and
+        // they would block the last stable offset forever. A transaction that really continues is
+        // opened again by its next batch.
+        producers.retain_transactions(|_, _| false);
+        // Damage among the deleted batches can therefore no longer affect a transaction.
+        producers.has_skipped_damage = false;
+        Ok(())
     }
 
     fn remove_snapshots_after(&mut self, offset: i64) -> Result<()> {
@@ -111,12 +122,12 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// Applies the batches from the end of `producers` up to `offset`. The last segment ends at
-    /// `log_end`.
+    /// Applies the batches from the end of `producers` up to the offset `until`. The last segment
+    /// ends at `log_end`.
     fn advance(
         &mut self,
         producers: &mut ProducerState,
-        offset: i64,
+        until: i64,
         log_end: i64,
         mut at_segment: impl FnMut(i64, &ProducerState) -> Result<()>,
     ) -> Result<()> {
@@ -124,9 +135,9 @@ impl Source<'_> {
         let segments = self.segments;
 
         for (index, segment) in segments.iter().enumerate().skip(index_of(segments, from)) {
-            // A snapshot at `offset` needs no replay, which would fail if the segment before it is
+            // A snapshot at `until` needs no replay, which would fail if the segment before it is
             // damaged.
-            if segment.base_offset().max(from) >= offset {
+            if segment.base_offset().max(from) >= until {
                 break;
             }
             if segment.base_offset() > from {
@@ -135,10 +146,10 @@ impl Source<'_> {
 
             let next = segments.get(index + 1);
             let end_offset = next.map_or(log_end, |next| next.base_offset());
-            self.check_and_replay(segment, end_offset, offset, producers)?;
+            self.check_and_replay(segment, end_offset, until, producers)?;
         }
 
-        producers.set_end_offset(offset);
+        producers.set_end_offset(until);
         Ok(())
     }
 
@@ -220,7 +231,8 @@ pub(super) fn at_last_segment(
     let first_base = segments.first().map_or(0, |first| first.base_offset());
     let last_base = segments.last().map_or(0, |last| last.base_offset());
 
-    // The replay removes the later snapshots that are in this set.
+    // The replay deletes each snapshot after `last_base` that it knows of. To keep these files,
+    // leave them out of its list.
     let mut snapshots = offsets_of(partition_dir, FileKind::Snapshot)?;
     if is_synced {
         snapshots.retain(|offset| *offset <= last_base);

@@ -198,17 +198,22 @@ impl Log {
 
         // A segment below the recovery point still needs a sync if it was completed after its
         // records were synced.
-        let mut indexes_end = recovery_point.min(self.flush_state.indexed_point());
-        let first = index_of(&segments, indexes_end);
+        let unsynced_start = recovery_point.min(self.flush_state.indexed_point());
+        let first = index_of(&segments, unsynced_start);
         // Deferred I/O passes the base offset of the active segment, which it does not sync.
         let count = segments.partition_point(|segment| segment.base_offset() < offset);
 
+        let mut indexes_end = unsynced_start;
         for (index, segment) in segments.iter().enumerate().take(count).skip(first) {
             let next = segments.get(index + 1);
             let is_completed = next.is_some();
             self.sync_segment(segment, is_completed, recovery_point)?;
-            // The indexes of the active segment were not synced, so this stops at its start.
-            indexes_end = next.unwrap_or(segment).base_offset();
+
+            indexes_end = match next {
+                Some(next) => next.base_offset(),
+                // This is the active segment, whose indexes were not synced.
+                None => segment.base_offset(),
+            };
         }
 
         let first_unsynced = segments.get(count);
@@ -306,16 +311,16 @@ impl Log {
         }
 
         let end = self.offsets.end();
-        let previous_end = writer.replace_previous_end(end.offset);
+        let end_at_last_call = writer.replace_previous_end(end.offset);
         for segment in self.segments.load().iter() {
-            let predates_last_call = segment.base_offset() < previous_end;
+            let predates_last_call = segment.base_offset() < end_at_last_call;
             if predates_last_call {
                 mark_unchecked(segment, end);
             }
             segment.close_files_if_unused()?;
         }
 
-        self.damage.raise_unchecked_end(previous_end);
+        self.damage.raise_unchecked_end(end_at_last_call);
         Ok(())
     }
 

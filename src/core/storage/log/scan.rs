@@ -9,6 +9,12 @@
 //! After invalid bytes, it searches byte by byte for the next valid batch. It then chooses the runs
 //! of the log, and reports the bytes and offsets between them as *damaged ranges*. A batch is
 //! *torn* if a crash has interrupted its write.
+//!
+//! ```text
+//! file     [0..10][10..20] xxxxx [30..40][900..910][50..60]
+//! runs     [    0..20    ]       [30..40]          [50..60]    900..910 is an outlier
+//! damage                  20..30          40..50
+//! ```
 
 #![deny(clippy::indexing_slicing)]
 
@@ -63,6 +69,18 @@ impl Run {
         let next_goes_back =
             previous_end < next.offsets.start && next.offsets.start < self.offsets.end;
         self.is_single_batch && self.is_adjacent_to(next) && follows_gap && next_goes_back
+    }
+
+    /// Returns whether `batch` directly follows this run, both in the file and with its offsets.
+    /// With `ignores_gaps`, it may also start at any later offset.
+    fn is_continued_by(&self, batch: &Self, ignores_gaps: bool) -> bool {
+        let is_consecutive = self.offsets.end == batch.offsets.start;
+        let is_ignored_gap = ignores_gaps && self.offsets.end < batch.offsets.start;
+        self.is_adjacent_to(batch) && (is_consecutive || is_ignored_gap)
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.positions.end - self.positions.start
     }
 
     /// Returns whether `next` starts at the position where this run ends.
@@ -169,14 +187,18 @@ impl Scan<'_> {
     /// at `previous`, and the `next` run.
     fn has_damaged_offset(&self, previous: Boundary, run: &Run, next: Option<&Run>) -> bool {
         let skipped_bytes = run.positions.start - previous.position;
-        let skipped_offsets = run.offsets.start.abs_diff(previous.offset);
 
-        match next.map(|next| next.offsets.start).or(self.end_offset) {
-            Some(next_offset) => skipped_bytes > 0 && run.has_zeroed_offset(next_offset),
-            // Nothing confirms the offset of the last batch. In a log without compaction, each
-            // skipped offset needs at least one byte in the damage before the batch.
-            None => run.is_single_batch && self.is_uncompacted && skipped_offsets > skipped_bytes,
+        // The next run, or else the end of the segment, shows which offset the run should have.
+        let next_offset = next.map(|next| next.offsets.start).or(self.end_offset);
+        if let Some(next_offset) = next_offset {
+            let follows_damage = skipped_bytes > 0;
+            return follows_damage && run.has_zeroed_offset(next_offset);
         }
+
+        // Nothing confirms the offset of a single last batch. In a log without compaction, each
+        // skipped offset needs at least one byte in the damage before the batch.
+        let skipped_offsets = run.offsets.start.abs_diff(previous.offset);
+        run.is_single_batch && self.is_uncompacted && skipped_offsets > skipped_bytes
     }
 
     /// Returns whether a write to the wrong position appears to have put `run` over the batches
@@ -186,6 +208,7 @@ impl Scan<'_> {
         let follows_gap = run.offsets.start != previous.offset;
         let precedes_damage = match next {
             Some(next) => next.positions.start > run.positions.end,
+            // Without a known end offset, invalid bytes at the end may be only a torn batch.
             None => self.end_offset.is_some() && self.size > run.positions.end,
         };
         self.is_uncompacted && follows_gap && precedes_damage
@@ -244,33 +267,39 @@ impl Scan<'_> {
             is_single_batch: true,
         };
 
-        let is_full = runs.len() >= RUNS_MAX;
-        let before_last = runs.iter().nth_back(1);
-        let end_before_last = before_last.map_or(base_offset, |run| run.offsets.end);
-        runs.pop_if(|last| last.is_outlier(end_before_last, &batch));
+        // These two values describe the runs before an outlier is removed.
+        let ignores_gaps = runs.len() >= RUNS_MAX;
+        let second_last_end = match runs.as_slice() {
+            [.., second_last, _] => second_last.offsets.end,
+            _ => base_offset,
+        };
+
+        // The new batch can reveal that the last run is a single batch with a damaged offset.
+        let last_is_outlier = runs
+            .last()
+            .is_some_and(|last| last.is_outlier(second_last_end, &batch));
+        if last_is_outlier {
+            runs.pop();
+        }
 
         if self.precedes_confirmed_end(runs, first_offset) {
             return;
         }
 
-        let is_continued = |last: &Run| {
-            let is_consecutive = last.offsets.end == first_offset;
-            let is_ignored_gap = is_full && last.offsets.end < first_offset;
-            last.is_adjacent_to(&batch) && (is_consecutive || is_ignored_gap)
-        };
         // Suppose that a misplaced copy of the batches 10..20 precedes the real batches 10..40.
         // Splitting the real run at 20, the end of the previous run, lets `largest_increasing`
         // choose either copy of 10..20 and keep 20..40.
-        let must_split = first_offset == end_before_last;
-
-        match runs.last_mut() {
-            Some(last) if is_continued(last) && !must_split => {
-                last.positions.end = batch.positions.end;
-                last.offsets.end = batch.offsets.end;
-                last.is_single_batch = false;
-            }
-            _ => runs.push(batch),
+        let must_start_run = first_offset == second_last_end;
+        if !must_start_run
+            && let Some(last) = runs.last_mut()
+            && last.is_continued_by(&batch, ignores_gaps)
+        {
+            last.positions.end = batch.positions.end;
+            last.offsets.end = batch.offsets.end;
+            last.is_single_batch = false;
+            return;
         }
+        runs.push(batch);
     }
 
     /// Returns whether `offset` is below the end of a run that starts the file with the base
@@ -322,7 +351,9 @@ impl Search<'_> {
         };
         let front = reader.bytes_at(invalid, front_bytes)?;
 
-        let skipped_bytes = match AnyBatch::parse(front) {
+        // If the size of the invalid batch is unknown, the next batch can start at any later byte.
+        let mut from = invalid + 1;
+        match AnyBatch::parse(front) {
             // The search does not find messages of magic 0 and 1, because a compressed set may
             // contain them verbatim. Only the position after this message is tried.
             Ok(AnyBatch::Legacy(message)) => {
@@ -330,16 +361,16 @@ impl Search<'_> {
                 if self.is_valid_at(next)? {
                     return Ok(Some(next));
                 }
-                None
             }
+            // The header is trusted, so the search can skip the records of the batch.
             Ok(AnyBatch::Current(header)) if Some(header.base_offset) == expected_offset => {
-                damaged_size(&header, front)
+                if let Some(size_bytes) = damaged_size(&header, front) {
+                    from = invalid + size_bytes as u64;
+                }
             }
-            _ => None,
-        };
+            _ => {}
+        }
 
-        // If the size of the invalid batch is unknown, the next batch can start at any later byte.
-        let from = invalid + skipped_bytes.unwrap_or(1) as u64;
         self.try_each_position(&mut reader, from)
     }
 
@@ -391,51 +422,67 @@ struct Sequence {
     last: usize,
 }
 
+/// The largest sequence for each end offset. A sequence is kept only if it is larger than all that
+/// end earlier, so the sizes increase with the offsets.
+#[derive(Default)]
+struct BestSequences {
+    by_end_offset: BTreeMap<i64, Sequence>,
+}
+
+impl BestSequences {
+    /// Returns the largest sequence that ends at or before `offset`.
+    fn largest_up_to(&self, offset: i64) -> Option<Sequence> {
+        let (_, sequence) = self.by_end_offset.range(..=offset).next_back()?;
+        Some(*sequence)
+    }
+
+    /// Adds a sequence that ends at `end_offset`, unless a larger one ends no later.
+    fn insert(&mut self, end_offset: i64, sequence: Sequence) {
+        if let Some(other) = self.largest_up_to(end_offset)
+            && other.size_bytes > sequence.size_bytes
+        {
+            return;
+        }
+
+        // The new sequence replaces those that end no earlier and are not larger.
+        while let Some((&other_end, other)) = self.by_end_offset.range(end_offset..).next()
+            && other.size_bytes <= sequence.size_bytes
+        {
+            self.by_end_offset.remove(&other_end);
+        }
+        self.by_end_offset.insert(end_offset, sequence);
+    }
+}
+
 /// Returns the runs with increasing offsets that have the most bytes. Of two equal runs, the later
 /// one wins.
+///
+/// This is the search for a longest increasing subsequence, weighted by size: each run extends the
+/// largest sequence that ends before it.
 fn largest_increasing(runs: &[Run]) -> Vec<&Run> {
-    // The best sequence for each end offset. The sizes increase with the offsets.
-    let mut best: BTreeMap<i64, Sequence> = BTreeMap::new();
-    // For each run, the index of the run before it in its best sequence.
+    let mut best = BestSequences::default();
+    // For each run, the index of the run before it in its sequence.
     let mut predecessors = Vec::with_capacity(runs.len());
 
     for (index, run) in runs.iter().enumerate() {
-        let best_up_to = |offset| {
-            best.range(..=offset)
-                .next_back()
-                .map(|(_, sequence)| *sequence)
-        };
-
-        // Append the run to the best sequence that ends before it.
-        let prefix = best_up_to(run.offsets.start);
+        let prefix = best.largest_up_to(run.offsets.start);
         predecessors.push(prefix.map(|prefix| prefix.last));
-        let prefix_bytes = prefix.map_or(0, |prefix| prefix.size_bytes);
-        let size_bytes = prefix_bytes + run.positions.end - run.positions.start;
-        if best_up_to(run.offsets.end).is_some_and(|other| other.size_bytes > size_bytes) {
-            continue;
-        }
 
-        // The new sequence replaces those that end at the same or a later offset and are not
-        // larger.
-        while let Some((&end, other)) = best.range(run.offsets.end..).next()
-            && other.size_bytes <= size_bytes
-        {
-            best.remove(&end);
-        }
-        best.insert(
-            run.offsets.end,
-            Sequence {
-                size_bytes,
-                last: index,
-            },
-        );
+        let prefix_bytes = prefix.map_or(0, |prefix| prefix.size_bytes);
+        let extended = Sequence {
+            size_bytes: prefix_bytes + run.size_bytes(),
+            last: index,
+        };
+        best.insert(run.offsets.end, extended);
     }
 
     // Follow the largest sequence back from its last run.
-    let last = best.last_key_value().map(|(_, sequence)| sequence.last);
-    let mut chosen: Vec<_> = std::iter::successors(last, |index| *predecessors.get(*index)?)
-        .filter_map(|index| runs.get(index))
-        .collect();
+    let mut chosen = Vec::new();
+    let mut current = best.largest_up_to(i64::MAX).map(|largest| largest.last);
+    while let Some(index) = current {
+        chosen.extend(runs.get(index));
+        current = predecessors.get(index).copied().flatten();
+    }
     chosen.reverse();
     chosen
 }
@@ -460,22 +507,18 @@ fn size_by_checksum(mut header: BatchHeader, bytes: &[u8]) -> Option<usize> {
     // A batch starts with its base offset. This batch can therefore end only before eight bytes
     // that are a later offset within the 31-bit span of a segment.
     let later_offsets = header.next_offset()..=header.base_offset.saturating_add(i32::MAX.into());
-    let is_later_offset = |window: &[u8]| {
-        window
-            .try_into()
-            .is_ok_and(|offset| later_offsets.contains(&i64::from_be_bytes(offset)))
-    };
-    let possible_ends = bytes
-        .windows(size_of::<i64>())
-        .enumerate()
-        .skip(HEADER_BYTES)
-        .filter(|(_, window)| is_later_offset(window));
 
+    // The checksum is extended from one possible end to the next, so each byte is read once.
     let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    let mut digested = header::CRC_FROM;
-    for (end, _) in possible_ends {
-        digest.update(bytes.get(digested..end)?);
-        digested = end;
+    let mut digested_end = header::CRC_FROM;
+    for end in HEADER_BYTES..bytes.len() {
+        let following_offset = i64::from_be_bytes(*bytes.get(end..)?.first_chunk::<8>()?);
+        if !later_offsets.contains(&following_offset) {
+            continue;
+        }
+
+        digest.update(bytes.get(digested_end..end)?);
+        digested_end = end;
         if digest.finalize() != u64::from(header.crc) {
             continue;
         }

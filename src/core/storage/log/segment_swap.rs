@@ -28,9 +28,7 @@ use crate::error::{CleanError, Result};
 use crate::names::{CLEANED_SUFFIX, FileKind, SWAP_SUFFIX};
 use crate::segment::Segment;
 
-/// File types of a segment in the order of renaming. The `.log` file is renamed first and
-/// determines the state of the replacement. If the process ends before the other files are renamed,
-/// the next start completes the operation.
+/// File types of a segment, in the order in which they are renamed.
 const FILES: [FileKind; 4] = [
     FileKind::Log,
     FileKind::OffsetIndex,
@@ -50,16 +48,20 @@ impl Log {
     ) -> Result<(), CleanError> {
         self.check_unchanged(old, truncations)?;
 
-        // All names must be durable before the first rename, because a segment without a
-        // transaction index is valid.
+        // All names must be durable before the first rename. If a crash lost the transaction index,
+        // the next start would not notice that, because a segment without one is valid.
         self.disk().sync_dir(&self.dir.path())?;
 
         // The renames run without the lock, so they can also fail because the partition was deleted
-        // meanwhile. `prepare_swap` therefore checks the log before it reports their error.
+        // meanwhile. Their error is therefore reported only if the log is unchanged.
         let committed = self.commit_cleaned(bases);
 
         let writer = self.lock_writer();
-        if let Err(error) = self.prepare_swap(old, truncations, committed) {
+        let prepared = self.check_unchanged(old, truncations).and_then(|()| {
+            committed?;
+            open_for_readers(old)
+        });
+        if let Err(error) = prepared {
             self.revert_to_cleaned(bases)?;
             return Err(error);
         }
@@ -84,24 +86,6 @@ impl Log {
             self.rename_files(*base, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         }
         self.disk().sync_dir(&self.dir.path())
-    }
-
-    /// Opens the files of the `old` segments for their readers. Fails if the log has changed, or
-    /// else with the error of `committed`, the result of the renames to `.swap`. Requires the lock
-    /// of the log.
-    fn prepare_swap(
-        &self,
-        old: &[Arc<Segment>],
-        truncations: u64,
-        committed: Result<()>,
-    ) -> Result<(), CleanError> {
-        self.check_unchanged(old, truncations)?;
-        committed?;
-
-        for segment in old {
-            segment.pin()?;
-        }
-        Ok(())
     }
 
     /// Cancels a replacement by renaming its `.swap` files to `.cleaned`, which the caller of
@@ -140,8 +124,8 @@ impl Log {
         Err(error)
     }
 
-    /// Returns whether the first new segment is still a `.cleaned` file on the disk. Its rename is
-    /// the commit, so nothing was replaced then. Blocks.
+    /// Returns whether the first new segment still has a `.log.cleaned` file. A replacement is
+    /// committed only when no `.cleaned` file is left, so nothing was replaced then. Blocks.
     fn has_uncommitted_files(&self, bases: &[i64]) -> bool {
         let Some(first) = bases.first() else {
             return false;
@@ -183,7 +167,7 @@ impl Log {
         let is_replaced = self.segments.replace(old, new);
         debug_assert!(
             is_replaced,
-            "the segments must not change between `prepare_swap` and the swap"
+            "the segments must not change between `check_unchanged` and the swap"
         );
         if is_replaced {
             self.retain_damaged_ranges(|range| {
@@ -259,4 +243,13 @@ impl Log {
         }
         Ok(())
     }
+}
+
+/// Opens the files of the `old` segments, so that their readers can continue after the names refer
+/// to other files. Requires the lock of the log.
+fn open_for_readers(old: &[Arc<Segment>]) -> Result<(), CleanError> {
+    for segment in old {
+        segment.pin()?;
+    }
+    Ok(())
 }

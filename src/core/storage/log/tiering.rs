@@ -235,19 +235,25 @@ impl Log {
         })
     }
 
-    /// Returns whether retention may delete only segments that have a remote copy. If copies are
-    /// disabled, the others expire after the remote ones.
+    /// Returns whether retention may delete only segments that have a remote copy.
     pub(super) fn needs_remote_copies(&self, config: &LogConfig) -> bool {
-        config
-            .remote
-            .is_some_and(|remote| !remote.is_copy_disabled || self.offsets.tiered_start().is_some())
+        let Some(remote) = config.remote else {
+            return false;
+        };
+        if !remote.is_copy_disabled {
+            return true;
+        }
+
+        // No further segment gets a copy. Such segments must still stay as long as older records
+        // are in remote storage, because the log would otherwise have a gap.
+        self.offsets.tiered_start().is_some()
     }
 
     /// Syncs the state that recovery could no longer rebuild once the segments before `offset` are
     /// deleted.
     pub(super) fn sync_prefix(&self, _writer: &Writer, offset: i64) -> Result<()> {
-        // The removed records are all below the log start offset, so no remote records precede the
-        // remaining segments.
+        // If the removed records are all below the log start offset, no remote records precede the
+        // remaining segments, and no state must be kept.
         if offset <= self.log_start_offset() {
             return Ok(());
         }

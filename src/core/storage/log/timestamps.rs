@@ -135,8 +135,8 @@ impl Log {
 
                 let bytes = walk.front(&next, header.size_bytes()).map_err(failed)?;
                 if let Ok(Some(marker)) = Marker::of(&header, bytes) {
-                    // Timestamps need not increase with offsets, so an older marker can follow.
-                    // Only the last marker counts, so that one resets the result.
+                    // Each marker replaces the result. Timestamps need not increase with offsets,
+                    // so the last marker can be too old even if an earlier one was not.
                     last = (header.max_timestamp >= since_ms).then_some(marker.kind);
                 }
             }
@@ -232,18 +232,19 @@ fn last_older_offset(segment: &Segment, timestamp: i64, blocking: Blocking) -> R
     let lookup = segment
         .time_index()
         .split_at(blocking, |entry| entry.timestamp < timestamp);
-    let entries = segment.unless_truncated(lookup, blocking)?;
+    let entries = segment.entries_or_empty_if_truncated(lookup, blocking)?;
     let floor = entries
         .before
         .map_or(segment.base_offset(), |entry| entry.offset);
 
     // The time index gets an entry whenever the offset index does and the maximum timestamp has
-    // risen. So the search can skip ahead to the last offset index entry before the next time
-    // entry: no batch up to there is newer than the one at `floor`. This saves reading thousands of
-    // batches with the same timestamp.
-    Ok(entries
-        .after
-        .map_or(floor, |next| floor.max(next.offset - 1)))
+    // risen. So no batch is newer than the one at `floor`, up to the last offset index entry before
+    // the next time entry. The caller finds that entry by looking up `next.offset - 1`. This saves
+    // reading thousands of batches with the same timestamp.
+    match entries.after {
+        Some(next) => Ok(floor.max(next.offset - 1)),
+        None => Ok(floor),
+    }
 }
 
 /// Like [`Log::find_in_segment`], in the batch whose header `walk` has just returned.
@@ -260,9 +261,9 @@ fn find_in_batch(
         |error: BatchError| StorageError::corrupt(&segment.log().path(), error.to_string());
     let is_match =
         |offset: i64, record_timestamp: i64| record_timestamp >= timestamp && offset >= log_start;
-    let with_epoch = |(offset, timestamp): (i64, i64)| FoundTimestamp {
+    let with_epoch = |(offset, record_timestamp): (i64, i64)| FoundTimestamp {
         offset,
-        timestamp,
+        timestamp: record_timestamp,
         leader_epoch: positioned.batch.leader_epoch(),
     };
 

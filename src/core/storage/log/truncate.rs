@@ -37,25 +37,25 @@ impl Log {
     /// Removes all records from `offset` on, also for concurrent readers. Batches are removed as a
     /// whole, so the log may end before `offset`; the leader sends the rest again.
     pub fn truncate_to(&self, offset: i64) -> Result<()> {
-        self.keep_and_truncate(offset, || self.keep_committed_records(offset))
+        self.quarantine_and_truncate(offset, || self.keep_committed_records(offset))
     }
 
     /// Like [`Log::truncate_to`], for records that the quarantine need not keep.
     pub fn truncate_without_copy(&self, offset: i64) -> Result<()> {
-        self.keep_and_truncate(offset, || Ok(()))
+        self.quarantine_and_truncate(offset, || Ok(()))
     }
 
-    /// Like [`Log::truncate_to`]. `keep` adds the removed batches to the quarantine. If it fails,
-    /// no batch is removed.
-    pub(super) fn keep_and_truncate(
+    /// Like [`Log::truncate_to`]. `add_to_quarantine` saves the batches that will be removed. If it
+    /// fails, no batch is removed.
+    pub(super) fn quarantine_and_truncate(
         &self,
         offset: i64,
-        keep: impl FnOnce() -> Result<()>,
+        add_to_quarantine: impl FnOnce() -> Result<()>,
     ) -> Result<()> {
         if offset < self.log_end_offset() {
             self.check_before_truncation(offset)?;
         }
-        keep()?;
+        add_to_quarantine()?;
 
         let _no_flush = self.flush_state.lock();
         let mut writer = self.lock_writer();
@@ -184,7 +184,7 @@ impl Log {
             return self.restart_at(writer, start, || Ok(start));
         };
 
-        self.lower_bounds(offset);
+        self.hide_records_from(offset);
         self.segments.set(remaining.to_vec());
         self.unlink_now(removed)?;
         if !removed.is_empty() {
@@ -195,7 +195,7 @@ impl Log {
 
         // The log ends before `offset` if that is inside a batch or a damaged range.
         let end = last.truncate_to(offset, &self.damage.ranges())?;
-        self.lower_bounds(end);
+        self.hide_records_from(end);
         self.retain_damaged_ranges(|range| range.next_offset <= end);
         last.sync(true)?;
 
@@ -214,8 +214,10 @@ impl Log {
         self.restart_with(offset, || Ok(offset))
     }
 
-    /// Removes all records and starts a segment at `offset`. `restore` runs while the log has no
-    /// segment, and returns the log start offset.
+    /// Removes all records and starts a segment at `offset`.
+    ///
+    /// `restore` runs after the old files are deleted, and returns the new log start offset. A
+    /// tiered log uses it to write the producer snapshot and the epochs of its remote records.
     pub(super) fn restart_with(
         &self,
         offset: i64,
@@ -238,7 +240,7 @@ impl Log {
         offset: i64,
         restore: impl FnOnce() -> Result<i64>,
     ) -> Result<()> {
-        self.lower_checkpointed_offsets(offset);
+        self.cap_offsets_at(offset);
         // Remove the old files first, because the new segment may have the same name.
         self.unlink_all_segments()?;
 
@@ -352,8 +354,8 @@ impl Log {
         self.checkpoints.lower()
     }
 
-    /// Lowers the offsets in memory from which the checkpoint entries are written.
-    fn lower_checkpointed_offsets(&self, offset: i64) {
+    /// Limits the offsets of the log in memory to `offset`, except for the log end offset.
+    fn cap_offsets_at(&self, offset: i64) {
         self.offsets.lower_high_watermark(offset);
         self.flush_state.lower(offset);
         self.offsets.lower_boundaries(offset);
@@ -362,8 +364,8 @@ impl Log {
 
     /// Lowers the high watermark and the other offsets to `offset`. Called before records are
     /// removed, so that readers do not access them.
-    fn lower_bounds(&self, offset: i64) {
-        self.lower_checkpointed_offsets(offset);
+    fn hide_records_from(&self, offset: i64) {
+        self.cap_offsets_at(offset);
         self.offsets.lower_end(offset);
     }
 

@@ -9,7 +9,8 @@
 //!
 //! - A *hole* has invalid bytes, or may have contained a transaction marker. The log is truncated
 //!   there.
-//! - A *gap* only lacks offsets. The log forgets the range and keeps the later records.
+//! - A *short segment* ends early, but after an intact batch. The log forgets the range and keeps
+//!   the later records.
 //!
 //! Damage in synced records is left to the *repair*, which fetches them from other replicas or
 //! reports them as lost. The *quarantine* is a directory that keeps the truncated bytes for the
@@ -30,7 +31,7 @@ use crate::quarantine::Reason;
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
-/// Returns whether `range` is a hole, and not only a gap after a segment that ends early.
+/// Returns whether `range` is a hole, and not only the missing end of a short segment.
 fn is_hole(range: &DamagedRange) -> bool {
     let has_invalid_bytes = range.position < range.end;
     // A transaction was open at the start of the range.
@@ -64,18 +65,19 @@ impl Log {
     }
 
     /// Returns `range` without its synced offsets, or `None` if it ends before the unsynced ones.
-    /// Those start where this start has found them, or earlier if `earlier` has the same range.
     fn unsynced_part(&self, range: &DamagedRange, earlier: &[Range<i64>]) -> Option<DamagedRange> {
-        let current_start = self.damage.unsynced_offsets().start;
-        // Ranges are matched by their end: one with another end has grown into records that were
+        let mut unsynced_start = self.damage.unsynced_offsets().start;
+
+        // If an earlier startup has recorded the same damage as unsynced, that still holds. The end
+        // offset identifies the damage: a range with another end has grown into records that were
         // synced since.
-        let same_range = earlier
+        let same_damage = earlier
             .iter()
             .find(|offsets| offsets.end == range.next_offset);
-        let unsynced_start = match same_range {
-            Some(offsets) => offsets.start.min(current_start),
-            None => current_start,
-        };
+        if let Some(offsets) = same_damage {
+            unsynced_start = unsynced_start.min(offsets.start);
+        }
+
         if range.next_offset < unsynced_start {
             return None;
         }
@@ -95,22 +97,11 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), AppendError> {
         let end_offset = self.log_end_offset();
-        let droppable = self.droppable_ranges();
-
-        let first_hole = droppable.iter().find(|range| is_hole(range));
-        if let Some(hole) = first_hole {
-            self.keep_and_truncate(hole.first_offset, || self.quarantine_from(hole))?;
-        }
-        let lost_from = first_hole.map_or(end_offset, |hole| hole.first_offset);
-
-        // Like Apache Kafka, the log keeps the segments after a gap.
-        for gap in droppable.iter().filter(|gap| gap.first_offset < lost_from) {
-            self.forget_gap(gap);
-        }
+        let truncated_at = self.drop_ranges(&self.droppable_ranges(), end_offset)?;
 
         // A high watermark above the log end shows that the end of the log is lost, even without a
         // hole.
-        let lost = lost_from..end_offset.max(high_watermark);
+        let lost = truncated_at..end_offset.max(high_watermark);
         if lost.is_empty() {
             return Ok(());
         }
@@ -126,12 +117,31 @@ impl Log {
         self.abort_open_transactions(now_ms)
     }
 
-    /// Reports the offsets of `gap` as dropped, and removes it from the damaged ranges.
-    fn forget_gap(&self, gap: &DamagedRange) {
-        self.report_dropped(gap.first_offset, gap.next_offset);
+    /// Truncates the log at the first hole among `ranges`, and forgets the ranges before it.
+    /// Returns the offset of the truncation, or `end_offset` if there is no hole.
+    fn drop_ranges(&self, ranges: &[DamagedRange], end_offset: i64) -> Result<i64, StorageError> {
+        let mut truncated_at = end_offset;
+        if let Some(hole) = ranges.iter().find(|range| is_hole(range)) {
+            self.quarantine_and_truncate(hole.first_offset, || self.quarantine_from(hole))?;
+            truncated_at = hole.first_offset;
+        }
+
+        // The earlier ranges belong to short segments. Like Apache Kafka, the log keeps the
+        // segments after them.
+        for range in ranges {
+            if range.first_offset < truncated_at {
+                self.forget_range(range);
+            }
+        }
+        Ok(truncated_at)
+    }
+
+    /// Reports the offsets of a range as dropped, and removes it from the damaged ranges.
+    fn forget_range(&self, dropped: &DamagedRange) {
+        self.report_dropped(dropped.first_offset, dropped.next_offset);
 
         let _writer = self.lock_writer();
-        self.retain_damaged_ranges(|range| range != gap);
+        self.retain_damaged_ranges(|range| range != dropped);
     }
 
     /// Returns the damaged ranges of the log that consist only of unsynced records.
@@ -141,10 +151,9 @@ impl Log {
 
         let mut ranges = self.damaged_ranges().to_vec();
         ranges.retain(|range| {
-            // Only the unsynced part of a range was recorded, so a range that starts with synced
-            // records has no exact match. The second test excludes the ranges of earlier starts.
-            let is_unsynced = self.damage.is_unsynced_range(range)
-                && self.damage.unsynced_offsets().contains(&range.first_offset);
+            let is_wholly_unsynced = self.damage.is_wholly_unsynced(range);
+            // Damage from an earlier crash lies before the offsets that were unsynced this time.
+            let is_of_last_crash = self.damage.unsynced_offsets().contains(&range.first_offset);
             // If the first segments were removed while the broker was stopped, the repair handles
             // that range by advancing the log start offset.
             let is_missing_start = missing_start
@@ -152,7 +161,7 @@ impl Log {
                 .is_some_and(|start| start.end == range.next_offset);
             let is_deleted = range.first_offset < start_offset && range.next_offset <= start_offset;
 
-            is_unsynced && !is_missing_start && !is_deleted
+            is_wholly_unsynced && is_of_last_crash && !is_missing_start && !is_deleted
         });
         ranges
     }
@@ -191,8 +200,8 @@ impl Log {
             return Ok(());
         };
 
-        // If invalid bytes follow the last batch of a segment, the truncation starts in the next
-        // one.
+        // The hole can consist of invalid bytes after all batches of a segment. Its first offset
+        // then belongs to the next segment, which is `last` and loses all its bytes.
         let position = if last.base_offset() == hole.segment_base {
             hole.position
         } else {

@@ -206,20 +206,22 @@ impl ProducerState {
     /// has written no data from `end_offset` on.
     pub(crate) fn add_idle_producers(&mut self, later: &Self) {
         for entry in later.entries() {
-            let last_offset = entry.last_batch().map(|batch| batch.last_offset);
-            let is_idle = last_offset.is_none_or(|offset| offset < self.end_offset);
-            // The replay may have seen only a marker of the producer. Such an entry has no
-            // sequence, and is replaced if `later` has one.
-            let is_missing = match self.get(entry.producer_id) {
-                Some(replayed) => {
-                    last_offset.is_some()
-                        && replayed.last_batch().is_none()
-                        && replayed.txn_first_offset.is_none()
-                }
-                None => true,
-            };
-            if !is_idle || !is_missing {
+            let has_later_data = entry
+                .last_batch()
+                .is_some_and(|batch| batch.last_offset >= self.end_offset);
+            if has_later_data {
                 continue;
+            }
+
+            // A replayed entry stays, unless the replay has seen only a marker of the producer and
+            // `later` knows its sequence.
+            if let Some(replayed) = self.get(entry.producer_id) {
+                let has_only_marker =
+                    replayed.last_batch().is_none() && replayed.txn_first_offset.is_none();
+                let gains_sequence = has_only_marker && entry.last_batch().is_some();
+                if !gains_sequence {
+                    continue;
+                }
             }
 
             if let Some(first_offset) = entry.txn_first_offset {

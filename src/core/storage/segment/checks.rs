@@ -1,9 +1,18 @@
-//! Checks the index entries and the maximum timestamp of a segment against its batches.
+//! Detects that the files of a segment are wrong or missing, and requests their repair.
 //!
 //! The offset index and the time index have no checksums, and startup does not read most segments.
 //! `Integrity` records what is still unchecked, and the checks run on first use. A wrong index is
 //! reported to the *repair*, a background task that writes the segment again with new indexes.
 //! Until then, a lookup that finds a wrong entry reads the segment from its start.
+//!
+//! The file has three parts:
+//!
+//! 1. Reporting: `report_damaged_index` requests the repair of a wrong or missing index.
+//! 2. Wrong indexes: the checks of an offset index entry, of the length of an index, and of the
+//!    maximum timestamp.
+//! 3. Lost data: files that another process has removed, batches that are missing at the end of the
+//!    log file, and *placeholders*. A placeholder is an empty segment that stands for removed
+//!    segments. It takes its modification time from another segment, for time-based retention.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -20,23 +29,39 @@ use crate::offset_index::OffsetPosition;
 use crate::reads::Blocking;
 use crate::time_index::TimestampOffset;
 
-/// Converts the error for a damaged index to `None`.
-fn none_if_corrupt<E>(lookup: Result<E>) -> Result<Option<E>> {
-    match lookup {
-        Ok(entry) => Ok(Some(entry)),
-        Err(StorageError::Corrupt { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
+/// Reporting of damaged indexes.
 impl Segment {
+    /// Requests a rebuild of the indexes, and logs a warning for the first such request.
+    pub(super) fn report_damaged_index(&self) {
+        // The argument names the offsets that the repair must fetch from another replica. Only the
+        // indexes are wrong here, so the range is empty and the repair copies the local batches.
+        let offsets_to_fetch = self.base_offset..self.base_offset;
+        let is_first = self.integrity.request_rewrite(offsets_to_fetch);
+        if is_first {
+            tracing::warn!(
+                segment = %self.log.path().display(),
+                "index does not match the segment; rebuilding it"
+            );
+            self.dir.disk.report_damage();
+        }
+    }
+
+    /// Prevents the use of the transaction index, and requests a new one.
+    pub(crate) fn reject_txn_index(&self) {
+        self.txn_index.is_wrong.store(true, Ordering::Release);
+        self.report_damaged_index();
+    }
+
     pub(crate) fn integrity(&self) -> &Integrity {
         &self.integrity
     }
+}
 
+/// Detection of wrong indexes.
+impl Segment {
     /// Returns whether an offset index entry points to a batch that starts at or before its offset.
     /// Older versions of Apache Kafka write one entry for several batches, so the batch may also
-    /// end before that offset.
+    /// end before that offset. The entries of an index that is already checked are all valid.
     pub(crate) fn is_valid_entry(&self, entry: OffsetPosition, blocking: Blocking) -> Result<bool> {
         if !self.integrity.has_unchecked_index() {
             return Ok(true);
@@ -50,81 +75,23 @@ impl Segment {
         let offset_max = match positioned.batch {
             AnyBatch::Current(_) => entry.offset,
             // The entry may contain the first offset of a compressed message set, whose header has
-            // only the last one.
+            // only the last one. Any offset that the segment can address is therefore accepted.
             AnyBatch::Legacy(_) => self.base_offset.saturating_add(OFFSET_SPAN_MAX),
         };
         Ok((self.base_offset..=offset_max).contains(&positioned.first_offset()))
     }
 
-    /// Returns whether another process has removed a file. Blocks.
-    pub(crate) fn has_missing_file(&self) -> bool {
-        // The first segment of a new log has no files at all until its first append.
-        let needs_log_file = self.size_bytes() > 0 || self.has_some_index();
-        (needs_log_file && !self.log.exists())
-            || self.offset_index.is_missing()
-            || self.time_index.is_missing()
-            || (!self.txn_index.is_empty() && !self.txn_index.file().exists())
-    }
-
-    /// Replaces a missing offset index or time index by an empty one, and requests a rebuild.
-    /// Requires the lock of the log.
-    pub(crate) fn replace_missing_indexes(&self) -> Result<()> {
-        if self.offset_index.is_missing() {
-            self.offset_index.clear()?;
-            self.report_damaged_index();
-        }
-        if self.time_index.is_missing() {
-            self.time_index.clear()?;
-            self.report_damaged_index();
-        }
-        Ok(())
-    }
-
-    /// Returns whether the segment has neither records nor indexes. Unless it is the active one, it
-    /// holds the place of segments that were removed while the broker was stopped.
-    pub(crate) fn is_placeholder(&self) -> bool {
-        self.size_bytes() == 0 && !self.has_some_index()
-    }
-
-    /// Gives the log file the modification time of another one. Retention uses that time for a
-    /// segment without records.
-    pub(crate) fn date_like(&self, other: &Self) -> Result<()> {
-        let modified = other
-            .log
-            .path()
-            .metadata()
-            .and_then(|other| other.modified());
-        let file = self.open_log()?;
-        modified
-            .and_then(|modified| file.set_modified(modified))
-            .map_err(StorageError::io("date", &self.log.path()))
-    }
-
-    /// Requests a rebuild of the indexes, and reports the first such request.
-    pub(super) fn report_damaged_index(&self) {
-        // With an empty range, the repair takes all batches from this log.
-        let is_first = self
-            .integrity
-            .request_rewrite(self.base_offset..self.base_offset);
-        if is_first {
-            tracing::warn!(
-                segment = %self.log.path().display(),
-                "index does not match the segment; rebuilding it"
-            );
-            self.dir.disk.report_damage();
-        }
-    }
-
     /// Passes on the result of an index lookup. If the index is truncated, requests a new one and
     /// returns no entries, so that the caller iterates from the start of the segment.
-    pub(crate) fn unless_truncated<E>(
+    pub(crate) fn entries_or_empty_if_truncated<E>(
         &self,
         lookup: Result<Split<E>>,
         blocking: Blocking,
     ) -> Result<Split<E>> {
-        let Err(StorageError::Corrupt { .. }) = lookup else {
-            return lookup;
-        };
+        // A lookup reports a corrupt index if the file is shorter than it was.
+        if let Some(split) = none_if_corrupt(lookup)? {
+            return Ok(split);
+        }
 
         self.report_damaged_index();
         // Iterating from the start takes long, so it needs a thread that may block.
@@ -134,12 +101,6 @@ impl Segment {
             before: None,
             after: None,
         })
-    }
-
-    /// Prevents the use of the transaction index, and requests a new one.
-    pub(crate) fn reject_txn_index(&self) {
-        self.txn_index.is_wrong.store(true, Ordering::Release);
-        self.report_damaged_index();
     }
 
     /// Compares the maximum timestamp in the time index with the batches, and corrects it in
@@ -154,11 +115,15 @@ impl Segment {
         // differs.
         let indexed = self.largest_timestamp(Blocking::Allowed)?;
         let file = self.open_log()?;
+        // The bound of `batches_after` is exclusive, and the batch at `indexed.offset` is needed.
+        let previous_offset = indexed.offset - 1;
+        // The walk only supplies a start position, so it is given no damaged ranges to skip.
+        let damaged_ranges = &[];
         let walk = self.batches_after(
             &file,
-            indexed.offset - 1,
+            previous_offset,
             self.size_bytes(),
-            &[],
+            damaged_ranges,
             Blocking::Allowed,
         )?;
         let mut actual = self.largest_timestamp_from(&file, walk.position())?;
@@ -190,24 +155,85 @@ impl Segment {
             }
         }
     }
+}
 
-    /// Returns whether an index refers to an offset from `first` up to `end`. If the last batch
-    /// ends before such an offset, the file has lost batches. The missing offsets alone prove
-    /// nothing, because compaction removes offsets. Neither does an index that is damaged itself.
+/// Detection of lost files and batches, and placeholders for lost segments.
+impl Segment {
+    /// Returns whether another process has removed a file. Blocks.
+    pub(crate) fn has_missing_file(&self) -> bool {
+        // The first segment of a new log has no files at all until its first append.
+        let needs_log_file = self.size_bytes() > 0 || self.has_offset_or_time_index();
+        (needs_log_file && !self.log.exists())
+            || self.offset_index.is_missing()
+            || self.time_index.is_missing()
+            || (!self.txn_index.is_empty() && !self.txn_index.file().exists())
+    }
+
+    /// Replaces a missing offset index or time index by an empty one, and requests a rebuild.
+    /// Requires the lock of the log.
+    pub(crate) fn replace_missing_indexes(&self) -> Result<()> {
+        if self.offset_index.is_missing() {
+            self.offset_index.clear()?;
+            self.report_damaged_index();
+        }
+        if self.time_index.is_missing() {
+            self.time_index.clear()?;
+            self.report_damaged_index();
+        }
+        Ok(())
+    }
+
+    /// Returns whether the last entry of the offset index or the time index is in `first..end`.
+    ///
+    /// Callers use this to find out whether the log file has lost batches. A gap after the last
+    /// batch does not prove a loss, because compaction also removes offsets. An index entry in the
+    /// gap does, because entries are written only for batches that were in the file.
+    ///
+    /// A corrupt index is not reliable, so it is treated as having no such entry.
     pub(crate) fn indexes_refer_to(&self, first: i64, end: i64) -> Result<bool> {
         let missing = first..end;
         let last_by_offset = self.offset_index.last();
         let last_by_time = self.time_index.last();
 
-        // An empty index returns a stand-in for the start of the segment, and a preallocated one
-        // may end with zeros. The `> 0` tests exclude both.
-        if let Some(last) = none_if_corrupt(last_by_offset)?
-            && last.position > 0
-            && missing.contains(&last.offset)
-        {
+        // An empty index returns an entry for the start of the segment, and a preallocated one may
+        // end with zeros. Neither entry describes a batch, and the `> 0` tests exclude both.
+        let in_offset_index = none_if_corrupt(last_by_offset)?
+            .is_some_and(|last| last.position > 0 && missing.contains(&last.offset));
+        if in_offset_index {
             return Ok(true);
         }
-        let last = none_if_corrupt(last_by_time)?;
-        Ok(last.is_some_and(|last| last.timestamp > 0 && missing.contains(&last.offset)))
+
+        let in_time_index = none_if_corrupt(last_by_time)?
+            .is_some_and(|last| last.timestamp > 0 && missing.contains(&last.offset));
+        Ok(in_time_index)
+    }
+
+    /// Returns whether the segment has neither records nor indexes. Unless it is the active one, it
+    /// holds the place of segments that were removed while the broker was stopped.
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.size_bytes() == 0 && !self.has_offset_or_time_index()
+    }
+
+    /// Gives the log file the modification time of that of `other`. Retention uses that time for a
+    /// segment without records.
+    pub(crate) fn copy_modified_time_from(&self, other: &Self) -> Result<()> {
+        let modified = other
+            .log
+            .path()
+            .metadata()
+            .and_then(|other| other.modified());
+        let file = self.open_log()?;
+        modified
+            .and_then(|modified| file.set_modified(modified))
+            .map_err(StorageError::io("date", &self.log.path()))
+    }
+}
+
+/// Converts the error for a damaged index to `None`.
+fn none_if_corrupt<E>(lookup: Result<E>) -> Result<Option<E>> {
+    match lookup {
+        Ok(entry) => Ok(Some(entry)),
+        Err(StorageError::Corrupt { .. }) => Ok(None),
+        Err(error) => Err(error),
     }
 }

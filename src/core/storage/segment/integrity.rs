@@ -27,10 +27,11 @@ pub(crate) struct Integrity {
     /// Sorted, disjoint ranges of positions. The position after the last batch is unchecked until a
     /// read has verified that the file has not lost its end.
     unchecked: Mutex<Vec<Range<u64>>>,
-    /// Highest end offset of a checked batch.
+    /// Highest end offset of a checked batch. A read of a lower offset needs no look-up to know
+    /// that this segment has a batch for it.
     checked_end_offset: AtomicI64,
-    /// Held during the search for damaged ranges.
-    search: Mutex<()>,
+    /// Held during a scan.
+    scan: Mutex<()>,
 
     /// Stays set when all batches are checked, because that check does not cover the index entries.
     has_unchecked_index: AtomicBool,
@@ -71,7 +72,7 @@ impl Integrity {
     /// In a log without compaction, a gap may mean that the base offset of a batch is damaged,
     /// which its checksum does not cover. One scan covers all gaps of the segment, so later gaps
     /// need another one only if batches are unchecked again.
-    pub fn suspects_offset_gap(&self) -> bool {
+    pub fn record_offset_gap(&self) -> bool {
         let is_first_gap = !self.has_known_offset_gap.swap(true, Ordering::AcqRel);
         is_first_gap || self.has_unchecked_batches()
     }
@@ -115,10 +116,9 @@ impl Integrity {
         self.checked_end_offset.fetch_max(offset, Ordering::AcqRel);
     }
 
-    /// Excludes other searches for damage in this segment. Must be called before the lock of the
-    /// log is taken.
+    /// Excludes other scans of this segment. Must be called before the lock of the log is taken.
     pub fn lock_search(&self) -> MutexGuard<'_, ()> {
-        self.search.lock()
+        self.scan.lock()
     }
 
     pub fn has_unchecked_timestamp(&self) -> bool {

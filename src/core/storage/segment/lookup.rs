@@ -41,7 +41,9 @@ impl Segment {
         }
 
         let file = self.open_log_with(blocking)?;
-        let mut walk = self.batches_after(&file, offset - 1, end, damaged_ranges, blocking)?;
+        // A batch contains `offset` or a later one if it ends after the previous offset.
+        let previous_offset = offset - 1;
+        let mut walk = self.batches_after(&file, previous_offset, end, damaged_ranges, blocking)?;
         while let Some(positioned) = walk.next_header() {
             let positioned = positioned.map_err(|error| self.walk_failed(error))?;
             if positioned.batch.last_offset() >= offset {
@@ -119,25 +121,24 @@ impl Segment {
         blocking: Blocking,
     ) -> Result<BatchIter<'a>> {
         let lookup = self.offset_index.around(offset, blocking);
-        let Split { before, after, .. } = self.unless_truncated(lookup, blocking)?;
+        let Split { before, after, .. } = self.entries_or_empty_if_truncated(lookup, blocking)?;
         let walk_from = |position: u32| {
             let walk = self.walk_headers(file, u64::from(position), end, damaged_ranges);
             walk.with_blocking(blocking)
         };
 
-        // `before` is the last index entry up to `offset`, and `after` the next one. An entry has
-        // the last offset of its batch, so the batch at `before` is never needed. If the batch at
-        // `after` directly follows it, as with large batches, start there. This saves a read only
-        // if the two are further apart than one chunk of headers.
+        // `before` is the last index entry up to `offset`, and `after` is the next one. The walk
+        // normally starts at `before`, although that batch ends too early to be needed. With large
+        // batches, the batch of `after` is often the next one, and starting there saves a read.
         if let (Some(before), Some(after)) = (before, after)
             && damaged_ranges.is_empty()
-            && after.position.saturating_sub(before.position) as usize > HEADER_CHUNK_BYTES
+            && are_in_separate_reads(before, after)
         {
             let mut walk = walk_from(after.position);
-            let is_next = walk
+            let skips_no_batch = walk
                 .is_at(before.offset + 1)
                 .map_err(|error| self.walk_failed(error))?;
-            if is_next {
+            if skips_no_batch {
                 return Ok(walk);
             }
         }
@@ -177,4 +178,10 @@ impl Segment {
         blocking.check()?;
         Ok(0)
     }
+}
+
+/// Returns whether a walk from `before` needs more than one read of headers to reach `after`.
+fn are_in_separate_reads(before: OffsetPosition, after: OffsetPosition) -> bool {
+    let distance_bytes = after.position.saturating_sub(before.position) as usize;
+    distance_bytes > HEADER_CHUNK_BYTES
 }

@@ -108,20 +108,13 @@ struct Tail {
 }
 
 /// The point from which a truncation removes the batches and the index entries of a segment.
+#[derive(Clone, Copy)]
 struct Cut {
-    /// `None` if the segment ends before `offset`, so that nothing is removed.
-    position: Option<u64>,
+    position: u64,
     offset: i64,
 }
 
-impl Cut {
-    /// Extends the truncation to a batch or a damaged range that starts at this point.
-    fn move_back_to(&mut self, position: u64, offset: i64) {
-        self.position = Some(self.position.map_or(position, |old| old.min(position)));
-        self.offset = self.offset.min(offset);
-    }
-}
-
+/// Construction and accessors.
 impl Segment {
     /// Opens a segment. `exists` returns whether it has the index file of a type.
     pub(crate) fn open(
@@ -220,7 +213,10 @@ impl Segment {
             self.touched.store(true, Ordering::Relaxed);
         }
     }
+}
 
+/// Appends.
+impl Segment {
     /// Writes `batches`, given as `parts`, at the end. If it fails, [`Segment::undo_append`] must
     /// be called.
     pub(crate) fn append(
@@ -239,7 +235,7 @@ impl Segment {
             _ => self.log.open(Blocking::Allowed)?,
         };
         if start == 0 && limits.reserved_bytes > 0 {
-            self.dir.disk.reserve(&file, limits.reserved_bytes);
+            self.dir.disk.preallocate(&file, limits.reserved_bytes);
         }
 
         self.dir
@@ -272,8 +268,9 @@ impl Segment {
             return Ok(());
         }
 
-        // The size has grown if the batches were appended, and only a later step has failed.
-        let has_new_tail = self.size_bytes() > start;
+        // `Segment::append` changes the size and the tail only if it succeeds. The caller may still
+        // have failed in a later step, and then the tail must be restored too.
+        let must_restore_tail = self.size_bytes() > start;
         self.cut_at(start)?;
         if self.offset_index.is_open() {
             self.offset_index.truncate_to(first_offset)?;
@@ -285,7 +282,7 @@ impl Segment {
             self.txn_index.truncate_to(first_offset)?;
         }
 
-        if has_new_tail {
+        if must_restore_tail {
             self.measure_tail(damaged_ranges)?;
         }
         Ok(())
@@ -320,6 +317,44 @@ impl Segment {
         Ok(())
     }
 
+    /// Completes the segment: adds the maximum timestamp to the time index and creates all files.
+    pub(crate) fn seal(&self) -> Result<()> {
+        // The first segment of a log has no file until its first append.
+        if self.size_bytes() == 0 {
+            self.log.open_or_create()?;
+        }
+
+        self.store_largest_timestamp()?;
+        self.offset_index.complete()?;
+        self.time_index.complete()
+    }
+
+    /// Releases preallocated space, by truncating the file to the size of its batches.
+    pub(crate) fn release_reserved(&self) -> Result<()> {
+        if self.is_unwritten() {
+            return Ok(());
+        }
+        let file = self.open_log()?;
+        self.dir
+            .disk
+            .truncate(&file, &self.log.path(), self.size_bytes())
+    }
+
+    /// Syncs the batches, and with `indexes` also the indexes.
+    pub(crate) fn sync(&self, indexes: bool) -> Result<()> {
+        self.log.sync()?;
+        if indexes {
+            self.offset_index.sync()?;
+            self.time_index.sync()?;
+            // An empty file is synced too, because a truncation may have removed its entries.
+            self.txn_index.file().sync()?;
+        }
+        Ok(())
+    }
+}
+
+/// Rebuild of the indexes.
+impl Segment {
     /// Starts a rebuild of the indexes. [`Segment::reindex`] then adds the batches, and
     /// [`Segment::finish_rebuild`] completes it. No file changes until then.
     pub(crate) fn start_rebuild(&self) {
@@ -364,50 +399,18 @@ impl Segment {
         Ok(())
     }
 
-    /// Completes the segment: adds the maximum timestamp to the time index and creates all files.
-    pub(crate) fn seal(&self) -> Result<()> {
-        // The first segment of a log has no file until its first append.
-        if self.size_bytes() == 0 {
-            self.log.open_or_create()?;
-        }
-
-        self.store_largest_timestamp()?;
-        self.offset_index.complete()?;
-        self.time_index.complete()
+    pub(crate) fn has_offset_or_time_index(&self) -> bool {
+        self.offset_index.exists() || self.time_index.exists()
     }
 
-    /// Releases preallocated space, by truncating the file to the size of its batches.
-    pub(crate) fn release_reserved(&self) -> Result<()> {
-        if self.is_unwritten() {
-            return Ok(());
-        }
-        let file = self.open_log()?;
-        self.dir
-            .disk
-            .truncate(&file, &self.log.path(), self.size_bytes())
+    /// Returns whether both index files contain all entries.
+    pub(crate) fn has_all_indexes(&self) -> bool {
+        self.offset_index.is_complete() && self.time_index.is_complete()
     }
+}
 
-    /// Adds the maximum timestamp to the time index, unless that has it already.
-    fn store_largest_timestamp(&self) -> Result<()> {
-        let mut tail = self.tail.lock();
-        let largest = self.load_largest(&mut tail)?;
-        drop(tail);
-
-        self.time_index.maybe_append(largest)
-    }
-
-    /// Syncs the batches, and with `indexes` also the indexes.
-    pub(crate) fn sync(&self, indexes: bool) -> Result<()> {
-        self.log.sync()?;
-        if indexes {
-            self.offset_index.sync()?;
-            self.time_index.sync()?;
-            // An empty file is synced too, because a truncation may have removed its entries.
-            self.txn_index.file().sync()?;
-        }
-        Ok(())
-    }
-
+/// Timestamps, for rolling and retention.
+impl Segment {
     /// Maximum timestamp and the last offset of its batch, or (−1, base offset).
     pub(crate) fn largest_timestamp(&self, blocking: Blocking) -> Result<TimestampOffset> {
         let mut tail = self.tail.lock();
@@ -426,6 +429,15 @@ impl Segment {
         let last = self.time_index.last()?;
         tail.largest = Some(last);
         Ok(last)
+    }
+
+    /// Adds the maximum timestamp to the time index, unless that has it already.
+    fn store_largest_timestamp(&self) -> Result<()> {
+        let mut tail = self.tail.lock();
+        let largest = self.load_largest(&mut tail)?;
+        drop(tail);
+
+        self.time_index.maybe_append(largest)
     }
 
     /// Maximum timestamp, or the modification time if no record has a timestamp. Used by retention.
@@ -484,7 +496,10 @@ impl Segment {
         }
         Ok(tail.first_batch_timestamp)
     }
+}
 
+/// Walks over the batches.
+impl Segment {
     /// Iterates over the batch headers from `position` to `end`, skipping damaged ranges.
     pub(crate) fn walk_headers<'a>(
         &self,
@@ -516,18 +531,22 @@ impl Segment {
     pub(crate) fn next_offset(&self) -> Result<i64> {
         let size = self.size_bytes();
         let has_entries = self.offset_index.count() > 0;
+        // Without entries, this is the start of the segment.
         let last = self.offset_index.last()?;
         let corrupt = |what: &str| StorageError::corrupt(&self.offset_index.path(), what);
 
-        // The first batch never has an index entry. An entry with the base offset is therefore
-        // invalid: it consists of zeros from a preallocated file.
-        if has_entries && last.offset <= self.base_offset {
-            return Err(corrupt("its last entry is none"));
-        }
-        if has_entries && u64::from(last.position) >= size {
-            return Err(corrupt("its last entry points behind the end of the log"));
+        if has_entries {
+            // The first batch never has an index entry. An entry with the base offset is therefore
+            // invalid: it consists of zeros from a preallocated file.
+            if last.offset <= self.base_offset {
+                return Err(corrupt("its last entry is none"));
+            }
+            if u64::from(last.position) >= size {
+                return Err(corrupt("its last entry points behind the end of the log"));
+            }
         }
 
+        // The offsets of the batches from that entry on must increase, and reach that of the entry.
         let file = self.open_log()?;
         let mut walk = self.walk_headers(&file, u64::from(last.position), size, &[]);
         let mut next = self.base_offset;
@@ -546,6 +565,62 @@ impl Segment {
         }
         Ok(next)
     }
+}
+
+/// Truncation.
+impl Segment {
+    /// Removes the batches that contain `offset` or later ones, and their index entries. Returns
+    /// the first removed offset, which is less than `offset` if that is inside a batch or a damaged
+    /// range.
+    pub(crate) fn truncate_to(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<i64> {
+        let Some(cut) = self.find_cut(offset, damaged_ranges)? else {
+            return Ok(offset);
+        };
+
+        self.offset_index.truncate_to(cut.offset)?;
+        self.time_index.truncate_to(cut.offset)?;
+        // A damaged transaction index must not fail the truncation. It is rebuilt later.
+        match self.txn_index.truncate_to(cut.offset) {
+            Err(error) if error.is_damage() => self.reject_txn_index(),
+            truncated => truncated?,
+        }
+
+        self.cut_at(cut.position)?;
+        self.measure_tail(damaged_ranges)?;
+        Ok(cut.offset)
+    }
+
+    /// Returns where a truncation to `offset` cuts the segment. Batches and damaged ranges are
+    /// removed as a whole, so the cut moves back to the start of the first one that is affected.
+    /// Returns `None` if the segment ends before `offset`.
+    fn find_cut(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<Option<Cut>> {
+        let first_damage = damaged_ranges
+            .iter()
+            .filter(|range| range.segment_base == self.base_offset && range.next_offset > offset)
+            .min_by_key(|range| range.first_offset);
+        let damage_cut = first_damage.map(|range| Cut {
+            position: range.position,
+            offset: offset.min(range.first_offset),
+        });
+
+        let from_offset = damage_cut.map_or(offset, |cut| cut.offset);
+        let size = self.size_bytes();
+        let Some(batch) = self.find(from_offset, size, damaged_ranges, Blocking::Allowed)? else {
+            return Ok(damage_cut);
+        };
+
+        // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before
+        // the base offset.
+        let batch_offset = self.first_record_offset(&batch)?.max(self.base_offset);
+        let position = match damage_cut {
+            Some(cut) => cut.position.min(batch.position),
+            None => batch.position,
+        };
+        Ok(Some(Cut {
+            position,
+            offset: from_offset.min(batch_offset),
+        }))
+    }
 
     /// Truncates the file at `position`. The caller updates the indexes.
     pub(crate) fn cut_at(&self, position: u64) -> Result<()> {
@@ -557,59 +632,6 @@ impl Segment {
         self.integrity.add_checked(position..u64::MAX);
 
         self.dir.disk.truncate(&file, &self.log.path(), position)
-    }
-
-    /// Removes the batches that contain `offset` or later ones, and their index entries. Returns
-    /// the first removed offset, which is less than `offset` if that is inside a batch or a damaged
-    /// range.
-    pub(crate) fn truncate_to(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<i64> {
-        let cut = self.find_cut(offset, damaged_ranges)?;
-        let Some(position) = cut.position else {
-            return Ok(cut.offset);
-        };
-
-        self.offset_index.truncate_to(cut.offset)?;
-        self.time_index.truncate_to(cut.offset)?;
-        // A damaged transaction index must not fail the truncation. It is rebuilt later.
-        match self.txn_index.truncate_to(cut.offset) {
-            Err(error) if error.is_damage() => self.reject_txn_index(),
-            truncated => truncated?,
-        }
-
-        self.cut_at(position)?;
-        self.measure_tail(damaged_ranges)?;
-        Ok(cut.offset)
-    }
-
-    /// Returns where a truncation to `offset` cuts the segment. Batches and damaged ranges are
-    /// removed as a whole, so the cut moves back to the start of the first one that is affected.
-    fn find_cut(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<Cut> {
-        let mut cut = Cut {
-            position: None,
-            offset,
-        };
-
-        let first_damage = damaged_ranges
-            .iter()
-            .filter(|range| range.segment_base == self.base_offset && range.next_offset > offset)
-            .min_by_key(|range| range.first_offset);
-        if let Some(range) = first_damage {
-            cut.move_back_to(range.position, range.first_offset);
-        }
-
-        let first_batch = self.find(
-            cut.offset,
-            self.size_bytes(),
-            damaged_ranges,
-            Blocking::Allowed,
-        )?;
-        if let Some(batch) = first_batch {
-            // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start
-            // before the base offset.
-            let first_offset = self.first_record_offset(&batch)?.max(self.base_offset);
-            cut.move_back_to(batch.position, first_offset);
-        }
-        Ok(cut)
     }
 
     /// Rebuilds the [`Tail`] from the batches after the last index entry.
@@ -629,7 +651,10 @@ impl Segment {
         tail.first_batch_timestamp = None;
         Ok(())
     }
+}
 
+/// Closing, deletion and replacement of the files.
+impl Segment {
     /// Closes files and memory maps. Requires the lock of the log.
     pub(crate) fn release(&self) {
         self.log.close();
@@ -687,14 +712,5 @@ impl Segment {
             }
         }
         Ok(())
-    }
-
-    pub(crate) fn has_some_index(&self) -> bool {
-        self.offset_index.exists() || self.time_index.exists()
-    }
-
-    /// Returns whether both index files contain all entries.
-    pub(crate) fn has_all_indexes(&self) -> bool {
-        self.offset_index.is_complete() && self.time_index.is_complete()
     }
 }

@@ -14,8 +14,9 @@ pub(super) struct Limited<R> {
     inner: R,
     remaining_bytes: usize,
     bytes_max: usize,
-    /// The lz4 decoder reports an end after each frame, and then continues. All readers must see
-    /// the same records, so the first end is final.
+    /// Whether `inner` has reported its end once. The lz4 decoder does that after each frame, and
+    /// continues with the next frame if it is read again. Stopping at the first end ensures that
+    /// all callers see the same records.
     has_ended: bool,
 }
 
@@ -51,19 +52,18 @@ impl<R: BufRead> BufRead for Limited<R> {
             return Ok(available);
         }
 
-        // The stream has more data, so nothing is allowed only if the limit is used up. A stream of
-        // exactly `bytes_max` bytes has ended above, without an error.
-        let allowed_bytes = available.len().min(self.remaining_bytes);
-        match available.get(..allowed_bytes) {
-            Some(allowed) if !allowed.is_empty() => Ok(allowed),
-            _ => Err(io::Error::other(OverLimit(self.bytes_max))),
+        if self.remaining_bytes == 0 {
+            return Err(io::Error::other(OverLimit(self.bytes_max)));
         }
+
+        let allowed_bytes = available.len().min(self.remaining_bytes);
+        Ok(available.get(..allowed_bytes).unwrap_or_default())
     }
 
     fn consume(&mut self, read: usize) {
-        // `remaining_bytes` counts down, and serves as the counter for the interval, too.
-        let crosses_interval = read > self.remaining_bytes % YIELD_INTERVAL_BYTES;
-        if crosses_interval {
+        // Yield whenever `remaining_bytes` falls below a multiple of the interval.
+        let bytes_until_yield = self.remaining_bytes % YIELD_INTERVAL_BYTES;
+        if read > bytes_until_yield {
             background::yield_if_due();
         }
 

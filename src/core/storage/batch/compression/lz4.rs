@@ -6,6 +6,19 @@
 //! magic | flags | maximum block size | [content size] | header checksum
 //! { u32 block size | block | [block checksum] } | u32 end mark = 0 | [content checksum]
 //! ```
+//!
+//! A compressed block is a series of *sequences*. Each one has *literals*, which are output
+//! unchanged, and a *match*, which repeats earlier output. The last sequence has no match.
+//!
+//! ```text
+//! token | [more literal length] | literals | u16 offset of the match | [more match length]
+//! ```
+//!
+//! The high four bits of the token start the length of the literals, and the low four bits start
+//! that of the match.
+//!
+//! The decoder of the library accepts some frames that the Java consumer cannot read.
+//! [`check_frame`] rejects them before they reach the log.
 
 use std::io::{self, BufRead};
 
@@ -17,6 +30,8 @@ const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 /// Size of the frame descriptor without its optional content size and its checksum.
 const DESCRIPTOR_BYTES: usize = 2;
 const CONTENT_SIZE_BYTES: usize = 8;
+const HEADER_CHECKSUM_BYTES: usize = 1;
+/// Size of a block checksum or a content checksum.
 const CHECKSUM_BYTES: usize = 4;
 
 // The flags of the frame descriptor.
@@ -28,13 +43,17 @@ const INDEPENDENT_BLOCKS_FLAG: u8 = 0x20;
 /// Flag in the block size that marks an uncompressed block.
 const UNCOMPRESSED: u32 = 1 << 31;
 
+const TOKEN_BYTES: usize = 1;
 /// Size of the offset with which a match refers to earlier data.
 const OFFSET_BYTES: usize = 2;
+/// Size of the shortest match. The length of a match is stored as the difference to it.
 const MATCH_BYTES_MIN: usize = 4;
 /// Minimum number of literals at the end of a block that has a match.
-const LAST_LITERALS: usize = 5;
-/// Minimum distance of the start of a match from the maximum size of a block.
-const LAST_MATCH_BYTES: usize = 12;
+const LAST_LITERALS_MIN: usize = 5;
+/// A match must start at least this many bytes before the maximum decompressed size of its block.
+const MATCH_MARGIN_BYTES: usize = 12;
+
+const NO_END_MARK: &str = "the lz4 frame has no end mark";
 
 /// Rejects the frames that [`decoder`] accepts and the Java consumer cannot read. Like Kafka, it
 /// ignores the bytes after the end mark.
@@ -46,92 +65,131 @@ pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
         return Err("the blocks of the lz4 frame are not independent");
     }
 
+    let header_bytes = descriptor_end(flags) + HEADER_CHECKSUM_BYTES;
+    let blocks = blob.get(header_bytes..).ok_or(NO_END_MARK)?;
+    let after_end_mark = check_blocks(blocks, flags, plain_block_bytes_max(block_descriptor))?;
+
+    // The decoder usually notices a missing content checksum. It does not if the end mark has the
+    // flag `UNCOMPRESSED`, because it takes such a mark for an empty block.
+    let announces_checksum = flags & CONTENT_CHECKSUM_FLAG != 0;
+    if announces_checksum && after_end_mark.len() < CHECKSUM_BYTES {
+        return Err("the lz4 frame has no content checksum");
+    }
+    Ok(())
+}
+
+/// Returns the maximum decompressed size of a block, which the frame header declares.
+fn plain_block_bytes_max(block_descriptor: u8) -> usize {
+    // The codes 4 to 7 stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
+    let size_code = (block_descriptor >> 4) & 0x07;
+    1 << (8 + 2 * size_code)
+}
+
+/// Checks the blocks of a frame, and returns the bytes after the end mark.
+fn check_blocks(blocks: &[u8], flags: u8, plain_bytes_max: usize) -> Result<&[u8], &'static str> {
     let checksum_bytes = if flags & BLOCK_CHECKSUM_FLAG == 0 {
         0
     } else {
         CHECKSUM_BYTES
     };
-    // The codes 4 to 7 stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
-    let block_size_code = (block_descriptor >> 4) & 0x07;
-    let block_bytes_max = 1 << (8 + 2 * block_size_code);
 
-    // The blocks start after the one-byte header checksum. `None` means that the frame is
-    // truncated.
-    let mut blocks = blob.get(descriptor_end(flags) + 1..);
-    while let Some((size, rest)) = blocks.and_then(<[u8]>::split_first_chunk) {
-        let size = u32::from_le_bytes(*size);
-        let len = (size & !UNCOMPRESSED) as usize;
-        if len == 0 {
-            // This is the end mark. If it has the flag `UNCOMPRESSED`, the decoder treats it as an
-            // empty block and does not notice a missing content checksum.
-            let lacks_checksum = flags & CONTENT_CHECKSUM_FLAG != 0 && rest.len() < CHECKSUM_BYTES;
-            return if lacks_checksum {
-                Err("the lz4 frame has no content checksum")
-            } else {
-                Ok(())
-            };
-        }
-
-        if size & UNCOMPRESSED == 0
-            && let Some(block) = rest.get(..len)
-        {
-            check_block(block, block_bytes_max)
-                .ok_or("a block of the lz4 frame is empty or has an invalid end")?;
-        }
-        blocks = rest.get(len + checksum_bytes..);
-    }
-    Err("the lz4 frame has no end mark")
-}
-
-/// Checks the rules for the end of a compressed block, which liblz4 and lz4-java enforce and
-/// [`decoder`] does not. Returns `None` if the block violates them.
-///
-/// A block is a series of sequences: a token, literals, and except in the last sequence a match.
-fn check_block(block: &[u8], bytes_max: usize) -> Option<()> {
-    let mut at = 0;
-    let mut plain_bytes = 0;
+    let mut rest = blocks;
     loop {
-        let token = *block.get(at)?;
-        // The high four bits of the token start the length of the literals, and the low four bits
-        // start that of the match.
-        at += 1;
-        let literals = read_length(token >> 4, block, &mut at)?;
-        at += literals;
-        plain_bytes += literals;
-        if at == block.len() {
-            // This was the last sequence. Reject a block without data: our decoder would stop
-            // there, whereas Java continues with the next block, so consumers would see records
-            // that were not validated.
-            return (plain_bytes > 0).then_some(());
+        let (size_field, after_size) = rest.split_first_chunk::<4>().ok_or(NO_END_MARK)?;
+        let size_field = u32::from_le_bytes(*size_field);
+        let is_compressed = size_field & UNCOMPRESSED == 0;
+        let block_bytes = (size_field & !UNCOMPRESSED) as usize;
+
+        let is_end_mark = block_bytes == 0;
+        if is_end_mark {
+            return Ok(after_size);
         }
 
-        // A match follows. It must not start too close to the maximum size of the block.
-        if plain_bytes + LAST_MATCH_BYTES > bytes_max {
-            return None;
+        let (block, after_block) = after_size
+            .split_at_checked(block_bytes)
+            .ok_or(NO_END_MARK)?;
+        if is_compressed && !is_valid_block(block, plain_bytes_max) {
+            return Err("a block of the lz4 frame is empty or has an invalid end");
         }
-        at += OFFSET_BYTES;
-        plain_bytes += MATCH_BYTES_MIN + read_length(token & 0x0f, block, &mut at)?;
-
-        // A match must be followed by a token and the last literals.
-        if at + 1 + LAST_LITERALS > block.len() {
-            return None;
-        }
+        rest = after_block.get(checksum_bytes..).ok_or(NO_END_MARK)?;
     }
 }
 
-/// Returns the length of literals or of a match, whose first four bits are in the token. If they
-/// are all set, the bytes from `at` on are added, up to the first one below 255.
+/// Returns whether a compressed block has data and follows the rules for the end of a block.
+/// liblz4 and lz4-java enforce these rules, and [`decoder`] does not.
+fn is_valid_block(block: &[u8], plain_bytes_max: usize) -> bool {
+    let mut rest = block;
+    let mut plain_bytes = 0;
+
+    while let Some(sequence) = read_sequence(&mut rest) {
+        plain_bytes += sequence.literal_bytes;
+
+        let Some(match_bytes) = sequence.match_bytes else {
+            // The block ends here. If it has no data, the decoder stops, whereas Java continues
+            // with the next block. Consumers would then see records that were not validated.
+            return plain_bytes > 0;
+        };
+
+        let starts_too_late = plain_bytes + MATCH_MARGIN_BYTES > plain_bytes_max;
+        let lacks_last_literals = rest.len() < TOKEN_BYTES + LAST_LITERALS_MIN;
+        if starts_too_late || lacks_last_literals {
+            return false;
+        }
+        plain_bytes += match_bytes;
+    }
+
+    // The block ends in the middle of a sequence.
+    false
+}
+
+/// The decompressed sizes of the two parts of a sequence.
+struct Sequence {
+    literal_bytes: usize,
+    /// `None` in the last sequence of a block.
+    match_bytes: Option<usize>,
+}
+
+/// Consumes the next sequence of a block. Returns `None` if it is truncated.
 #[inline]
-fn read_length(in_token: u8, block: &[u8], at: &mut usize) -> Option<usize> {
-    let mut len = usize::from(in_token);
-    let mut continues = in_token == 0x0f;
+fn read_sequence(rest: &mut &[u8]) -> Option<Sequence> {
+    let token = read_byte(rest)?;
+
+    let literal_bytes = read_length(token >> 4, rest)?;
+    *rest = rest.get(literal_bytes..)?;
+    if rest.is_empty() {
+        return Some(Sequence {
+            literal_bytes,
+            match_bytes: None,
+        });
+    }
+
+    *rest = rest.get(OFFSET_BYTES..)?;
+    let match_bytes = MATCH_BYTES_MIN + read_length(token & 0x0f, rest)?;
+    Some(Sequence {
+        literal_bytes,
+        match_bytes: Some(match_bytes),
+    })
+}
+
+/// Returns the length of literals or of a match, which starts with four bits of the token. If they
+/// are all set, the next bytes are consumed and added, up to the first one below 255.
+#[inline]
+fn read_length(token_bits: u8, rest: &mut &[u8]) -> Option<usize> {
+    let mut len = usize::from(token_bits);
+    let mut continues = token_bits == 0x0f;
     while continues {
-        let byte = *block.get(*at)?;
-        *at += 1;
+        let byte = read_byte(rest)?;
         len += usize::from(byte);
         continues = byte == 0xff;
     }
     Some(len)
+}
+
+#[inline]
+fn read_byte(rest: &mut &[u8]) -> Option<u8> {
+    let (&byte, after_byte) = rest.split_first()?;
+    *rest = after_byte;
+    Some(byte)
 }
 
 /// Returns the position of the header checksum.
@@ -180,6 +238,19 @@ pub(crate) fn repair_descriptor(blob: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
+    /// Version 1 of the format with independent blocks, and no optional fields.
+    const BASIC_FLAGS: u8 = 0x40 | INDEPENDENT_BLOCKS_FLAG;
+    /// The block descriptor for blocks of up to 64 KiB.
+    const BLOCKS_OF_64_KIB: u8 = 0x40;
+    const END_MARK: [u8; 4] = [0; 4];
+
+    /// A complete block: a token and one literal.
+    const ONE_LITERAL: &[u8] = b"\x10a";
+    /// A sequence with one literal, and a match of the minimum length at offset 1.
+    const LITERAL_AND_MATCH: &[u8] = b"\x10a\x01\0";
+    /// A sequence that may end a block after a match.
+    const FIVE_LITERALS: &[u8] = b"\x50bcdef";
+
     #[test]
     fn the_frame_opens_as_kafka_writes_it() {
         let packed = encode(&mut b"abc".as_slice()).unwrap();
@@ -207,7 +278,7 @@ mod tests {
     /// Returns whether a frame with blocks of up to 64 KiB passes the check. The decoder must
     /// accept it in any case.
     fn is_accepted(flags: u8, blocks: &[&[u8]], end: &[u8]) -> bool {
-        let mut frame = repair_descriptor(&[&MAGIC[..], &[flags, 0x40, 0]].concat());
+        let mut frame = repair_descriptor(&[&MAGIC[..], &[flags, BLOCKS_OF_64_KIB, 0]].concat());
         for block in blocks {
             frame.extend((block.len() as u32).to_le_bytes());
             frame.extend(*block);
@@ -221,29 +292,50 @@ mod tests {
     #[test]
     fn an_end_mark_with_a_flag_needs_the_content_checksum() {
         let mark = UNCOMPRESSED.to_le_bytes();
-        assert!(is_accepted(0x60, &[b"\x10a"], &mark));
-        assert!(!is_accepted(0x64, &[b"\x10a"], &mark));
-        assert!(is_accepted(0x64, &[b"\x10a"], &[mark, [0; 4]].concat()));
+        let mark_and_checksum = [mark, [0; CHECKSUM_BYTES]].concat();
+        let checksum_flags = BASIC_FLAGS | CONTENT_CHECKSUM_FLAG;
+
+        assert!(is_accepted(BASIC_FLAGS, &[ONE_LITERAL], &mark));
+        assert!(!is_accepted(checksum_flags, &[ONE_LITERAL], &mark));
+        assert!(is_accepted(
+            checksum_flags,
+            &[ONE_LITERAL],
+            &mark_and_checksum
+        ));
     }
 
     #[test]
     fn blocks_must_end_with_five_literals() {
-        let is_valid = |blocks: &[&[u8]]| is_accepted(0x60, blocks, &[0; 4]);
-        assert!(is_valid(&[b"\x10a\x01\0\x50bcdef"]));
-        assert!(!is_valid(&[b"\x10a\x01\0\x40bcde"]));
-        assert!(!is_valid(&[b"\x10a\x01\0\0"]));
-        assert!(!is_valid(&[b"\x10a", b"\0", b"\x10b"]));
+        const FOUR_LITERALS: &[u8] = b"\x40bcde";
+        const NO_LITERALS: &[u8] = b"\0";
+
+        let is_valid_end = |last_sequence: &[u8]| {
+            let block = [LITERAL_AND_MATCH, last_sequence].concat();
+            is_accepted(BASIC_FLAGS, &[&block], &END_MARK)
+        };
+        assert!(is_valid_end(FIVE_LITERALS));
+        assert!(!is_valid_end(FOUR_LITERALS));
+        assert!(!is_valid_end(NO_LITERALS));
+
+        let with_empty_block = [ONE_LITERAL, NO_LITERALS, ONE_LITERAL];
+        assert!(!is_accepted(BASIC_FLAGS, &with_empty_block, &END_MARK));
     }
 
     #[test]
     fn no_match_may_start_in_the_last_bytes_of_a_full_block() {
         for (last_match_at, is_valid) in [(65_524, true), (65_525, false)] {
-            let added: usize = last_match_at - 1 - MATCH_BYTES_MIN - 15;
+            // One literal, and a match that extends to `last_match_at`. The token has 15 of its
+            // length, and the bytes after the offset have the rest.
+            let extra_length: usize = last_match_at - 1 - MATCH_BYTES_MIN - 15;
             let mut block = b"\x1fa\x01\0".to_vec();
-            block.extend(vec![0xff; added / 255]);
-            block.push((added % 255) as u8);
-            block.extend(b"\0\x01\0\x50bcdef");
-            assert_eq!(is_accepted(0x60, &[&block], &[0; 4]), is_valid);
+            block.extend(vec![0xff; extra_length / 255]);
+            block.push((extra_length % 255) as u8);
+
+            // The last match, without literals before it.
+            block.extend(b"\0\x01\0");
+            block.extend(FIVE_LITERALS);
+
+            assert_eq!(is_accepted(BASIC_FLAGS, &[&block], &END_MARK), is_valid);
         }
     }
 }

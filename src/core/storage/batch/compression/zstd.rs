@@ -59,42 +59,48 @@ struct Decoder<'a> {
     output_bytes: usize,
 }
 
-impl Decoder<'_> {
-    /// Ends the stream after its last frame, and keeps the context for reuse if it is small.
-    fn finish(&mut self) {
-        // The output size matters too, because only the used part of the window occupies memory.
-        let is_short = self.output_bytes <= SHORT_BYTES_MAX;
-        let finished = self.context.take();
-        DECODER.set(finished.filter(|context| is_short && context.sizeof() <= CONTEXT_BYTES_MAX));
-    }
-}
-
 impl Read for Decoder<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut output = OutBuffer::around(buffer);
+
         // A step may consume input without producing output, for example for a skippable frame.
         // Continue until there is output, because a result of 0 would mean the end of the stream.
-        while let Some(context) = self.context.as_mut()
-            && output.pos() == 0
-        {
+        while output.pos() == 0 {
+            let Some(context) = self.context.as_mut() else {
+                break;
+            };
+
             let next_input_hint = context
                 .decompress_stream(&mut output, &mut self.input)
                 .map_err(io_error)?;
-            let is_frame_complete = next_input_hint == 0;
             self.output_bytes += output.pos();
-            if self.input.pos() < self.input.src.len() {
-                continue;
-            }
 
-            // All input is consumed. If the frame is incomplete, the context may still have
-            // buffered output for the next read. If it has none, the input was truncated.
-            if is_frame_complete {
+            let is_frame_complete = next_input_hint == 0;
+            let is_input_consumed = self.input.pos() >= self.input.src.len();
+            if is_input_consumed && is_frame_complete {
                 self.finish();
-            } else if output.pos() == 0 {
+            } else if is_input_consumed && output.pos() == 0 {
+                // The frame is incomplete, and the context has no buffered output left either.
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
+
         Ok(output.pos())
+    }
+}
+
+impl Decoder<'_> {
+    /// Ends the stream after its last frame, and keeps the context for reuse if it occupies little
+    /// memory.
+    fn finish(&mut self) {
+        // The operating system allocates the window as the output fills it. After a long stream, an
+        // idle context would keep all that memory.
+        let is_window_mostly_unused = self.output_bytes <= SHORT_BYTES_MAX;
+        let reusable_context = self
+            .context
+            .take()
+            .filter(|context| is_window_mostly_unused && context.sizeof() <= CONTEXT_BYTES_MAX);
+        DECODER.set(reusable_context);
     }
 }
 

@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use super::{Result, Rewrite};
 use crate::batch::control::{ControlRecord, EndTxn, control_batch};
-use crate::batch::{AnyBatch, BatchOptions};
+use crate::batch::{AnyBatch, BatchHeader, BatchOptions};
 use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::error::{CleanError, StorageError};
 use crate::log::ProducerSummary;
@@ -26,6 +26,7 @@ use crate::log::read::aborted_txns;
 use crate::producer_state::{Marker, ProducerEntry};
 use crate::reads::Blocking;
 use crate::segment::index_of;
+use crate::txn_index::AbortedTxn;
 
 /// Marker for a transaction that may have ended in a lost range.
 struct LostMarker {
@@ -57,23 +58,9 @@ impl Rewrite<'_> {
                 .iter()
                 .any(ProducerSummary::is_transactional);
 
-        // A known abort keeps its offset, so that the producer state and the later transaction
-        // indexes stay valid. The other markers take the first free offsets, and are omitted if
-        // none is left.
-        let mut placed: BTreeMap<i64, &LostMarker> = markers
-            .iter()
-            .filter_map(|marker| Some((marker.offset?, marker)))
-            .collect();
-        let free_offsets = offsets
-            .clone()
-            .filter(|offset| !placed.contains_key(offset));
-        let unplaced = markers.iter().filter(|marker| marker.offset.is_none());
-        let others: Vec<_> = free_offsets.zip(unplaced).collect();
-        placed.extend(others);
-
-        let size_bytes = self.size_bytes;
+        let size_before_bytes = self.size_bytes;
         let mut next_offset = offsets.start;
-        for (base_offset, marker) in placed {
+        for (base_offset, marker) in assign_offsets(&markers, &offsets) {
             let options = BatchOptions {
                 producer_id: marker.producer_id,
                 producer_epoch: marker.producer_epoch,
@@ -93,7 +80,7 @@ impl Rewrite<'_> {
         // The replacements must not count towards the size. They can be larger than the lost
         // batches, which `finish` would take for a filled offset gap. It would then rebuild the
         // producer state, and lose the outcomes of the transactions in other damaged segments.
-        self.size_bytes = size_bytes;
+        self.size_bytes = size_before_bytes;
 
         Ok(has_room && !may_miss_transactions)
     }
@@ -102,58 +89,17 @@ impl Rewrite<'_> {
     /// its marker splits it into two. An unknown outcome becomes an abort, because the next marker
     /// of the producer could commit aborted records.
     fn markers_for(&self, offsets: &Range<i64>) -> Result<Vec<LostMarker>> {
-        let segments = self.log.segments();
-        let first = index_of(&segments, offsets.start);
-        // The aborted transactions that span the first lost offset.
-        let start = offsets.start;
-        let aborted = match aborted_txns(&segments, first, start, start, Blocking::Allowed) {
-            // The index is lost with the records, so no outcome is known.
-            Err(StorageError::WrongTxnIndex) => None,
-            aborted => Some(aborted?),
-        };
-        // The indexes are complete only if they were built while the lost batches were still
-        // readable, and not by a recovery that skipped them.
-        let knows_outcomes = aborted.is_some() && !self.log.damage.was_skipped();
-        let aborted = aborted.unwrap_or_default();
-
-        // If each batch is synced, a power failure removes no acknowledged marker, so the
-        // coordinator sends it again.
-        let is_unacknowledged =
-            self.log.config().flush_messages == 1 && self.log.was_unsynced(offsets.start);
-        let committed_later = if knows_outcomes || is_unacknowledged {
-            HashSet::new()
-        } else {
-            self.committed_after(offsets)?
-        };
+        let evidence = self.collect_evidence(offsets)?;
 
         let writer = self.log.lock_writer();
         let mut markers = Vec::new();
         for entry in self.open_transactions() {
-            // The transaction has ended unless the log still has it open from before the lost
-            // offsets.
-            let still_open_from = writer
-                .producers()
-                .get(entry.producer_id)
-                .and_then(|current| current.txn_first_offset);
-            let has_ended =
-                knows_outcomes && still_open_from.is_none_or(|first| first >= offsets.start);
-
-            let abort = aborted
-                .iter()
-                .find(|txn| txn.producer_id == entry.producer_id);
-            let (kind, offset) = match abort {
-                // The transaction index has the lost abort marker.
-                Some(txn) if offsets.contains(&txn.last_offset) => {
-                    (EndTxn::Abort, Some(txn.last_offset))
-                }
-                // The transaction has ended, and a complete index has no abort for it.
-                None if has_ended => (EndTxn::Commit, None),
-                // The transaction ends after the lost offsets, or the coordinator resends its
-                // marker.
-                _ if knows_outcomes || is_unacknowledged => continue,
-                _ if committed_later.contains(&entry.producer_id) => continue,
-                // The outcome is unknown.
-                _ => (EndTxn::Abort, None),
+            let at_log_end = writer.producers().get(entry.producer_id);
+            let (kind, offset) = match evidence.decide(entry.producer_id, at_log_end, offsets) {
+                Decision::RestoreAbort { offset } => (EndTxn::Abort, Some(offset)),
+                Decision::Commit => (EndTxn::Commit, None),
+                Decision::Abort => (EndTxn::Abort, None),
+                Decision::LeaveOpen => continue,
             };
 
             markers.push(LostMarker {
@@ -172,6 +118,43 @@ impl Rewrite<'_> {
         Ok(markers)
     }
 
+    /// Collects what the log still shows about the transactions that are open at the lost
+    /// `offsets`. Blocks.
+    fn collect_evidence(&self, offsets: &Range<i64>) -> Result<Evidence> {
+        let segments = self.log.segments();
+        let start = offsets.start;
+        let first = index_of(&segments, start);
+
+        let lookup = aborted_txns(&segments, first, start, start, Blocking::Allowed);
+        let (aborted, has_complete_indexes) = match lookup {
+            // The indexes are complete only if they were built while the lost batches were still
+            // readable, and not by a recovery that skipped them.
+            Ok(aborted) => (aborted, !self.log.damage.was_skipped()),
+            // The index is lost with the records, so no outcome is known.
+            Err(StorageError::WrongTxnIndex) => (Vec::new(), false),
+            Err(error) => return Err(error.into()),
+        };
+
+        // If each batch is synced, a power failure removes no acknowledged marker, so the
+        // coordinator sends it again.
+        let coordinator_resends =
+            self.log.config().flush_messages == 1 && self.log.was_unsynced(start);
+
+        // Reading the rest of the log is the last resort.
+        let committed_later = if has_complete_indexes || coordinator_resends {
+            HashSet::new()
+        } else {
+            self.committed_after(offsets)?
+        };
+
+        Ok(Evidence {
+            aborted,
+            has_complete_indexes,
+            coordinator_resends,
+            committed_later,
+        })
+    }
+
     /// Returns the producers that have an open transaction after the last appended batch.
     fn open_transactions(&self) -> impl Iterator<Item = &ProducerEntry> {
         self.producers
@@ -187,13 +170,13 @@ impl Rewrite<'_> {
     /// each epoch (KIP-890). The marker alone proves nothing: an older producer may have aborted,
     /// raised its epoch and started another transaction in the lost range.
     fn committed_after(&self, offsets: &Range<i64>) -> Result<HashSet<i64>> {
-        // The producer epochs of the transactions whose end has not been seen yet.
-        let mut epochs: HashMap<i64, i16> = self
-            .open_transactions()
-            .map(|entry| (entry.producer_id, entry.epoch))
-            .collect();
-        // The producers that have a later batch with that epoch.
-        let mut continued = HashSet::new();
+        let mut tracker = TransactionTracker {
+            open_epochs: self
+                .open_transactions()
+                .map(|entry| (entry.producer_id, entry.epoch))
+                .collect(),
+            continued: HashSet::new(),
+        };
         let mut committed = HashSet::new();
         let mut next_offset = offsets.end;
 
@@ -216,43 +199,149 @@ impl Rewrite<'_> {
                 BatchIter::headers(&file, position, size).skipping_damage(damaged_ranges);
 
             while let Some(positioned) = walk.next_header().transpose().map_err(failed)? {
-                if epochs.is_empty() {
+                if tracker.open_epochs.is_empty() {
                     return Ok(committed);
                 }
 
                 // Other missing offsets may have had a marker, too.
                 if positioned.first_offset() != next_offset {
-                    continued.clear();
+                    tracker.continued.clear();
                 }
                 next_offset = positioned.batch.next_offset();
 
                 let AnyBatch::Current(header) = positioned.batch else {
                     continue;
                 };
-                let Some(&epoch) = epochs.get(&header.producer_id) else {
-                    continue;
-                };
-                if !header.is_control() && header.producer_epoch == epoch {
-                    continued.insert(header.producer_id);
+                let is_marker_of_spanning_transaction = tracker.observe(&header);
+                if !is_marker_of_spanning_transaction {
                     continue;
                 }
 
-                // A marker or another epoch ends the transaction, so this batch decides about the
-                // proof.
-                epochs.remove(&header.producer_id);
-                let has_next_epoch = epoch.checked_add(1) == Some(header.producer_epoch);
-                if header.is_control() && has_next_epoch && continued.contains(&header.producer_id)
+                let bytes = walk
+                    .front(&positioned, header.size_bytes())
+                    .map_err(failed)?;
+                if let Ok(Some(marker)) = Marker::of(&header, bytes)
+                    && marker.kind == EndTxn::Commit
                 {
-                    let bytes = walk
-                        .front(&positioned, header.size_bytes())
-                        .map_err(failed)?;
-                    let marker = Marker::of(&header, bytes).ok().flatten();
-                    if marker.is_some_and(|marker| marker.kind == EndTxn::Commit) {
-                        committed.insert(header.producer_id);
-                    }
+                    committed.insert(header.producer_id);
                 }
             }
         }
         Ok(committed)
     }
+}
+
+/// What the log shows about the transactions that are open at the first lost offset.
+struct Evidence {
+    /// Those that the transaction indexes list as aborted.
+    aborted: Vec<AbortedTxn>,
+    /// Whether a transaction that is not in `aborted` is known not to be aborted.
+    has_complete_indexes: bool,
+    /// Whether the lost markers were not acknowledged, so that the coordinator sends them again.
+    coordinator_resends: bool,
+    /// The producers whose transaction is committed after the lost offsets.
+    committed_later: HashSet<i64>,
+}
+
+/// What the repair writes for a transaction that is open at the first lost offset.
+enum Decision {
+    /// A transaction index has the lost abort marker, which was at `offset`.
+    RestoreAbort { offset: i64 },
+    /// The transaction has ended, and the complete indexes have no abort for it.
+    Commit,
+    /// The transaction ends after the lost offsets, or the coordinator resends its marker.
+    LeaveOpen,
+    /// The outcome is unknown.
+    Abort,
+}
+
+impl Evidence {
+    /// Decides about the open transaction of a producer, whose current state is `at_log_end`.
+    fn decide(
+        &self,
+        producer_id: i64,
+        at_log_end: Option<&ProducerEntry>,
+        lost: &Range<i64>,
+    ) -> Decision {
+        let abort = self
+            .aborted
+            .iter()
+            .find(|txn| txn.producer_id == producer_id);
+        if let Some(txn) = abort
+            && lost.contains(&txn.last_offset)
+        {
+            return Decision::RestoreAbort {
+                offset: txn.last_offset,
+            };
+        }
+
+        if self.has_complete_indexes {
+            let is_aborted_later = abort.is_some();
+            let is_still_open = at_log_end
+                .and_then(|entry| entry.txn_first_offset)
+                .is_some_and(|first_offset| first_offset < lost.start);
+            if is_aborted_later || is_still_open {
+                return Decision::LeaveOpen;
+            }
+            return Decision::Commit;
+        }
+
+        if self.coordinator_resends || self.committed_later.contains(&producer_id) {
+            return Decision::LeaveOpen;
+        }
+        Decision::Abort
+    }
+}
+
+/// Follows the open transactions through the batches after the lost offsets.
+struct TransactionTracker {
+    /// The producer epoch of each producer whose transaction has not ended yet.
+    open_epochs: HashMap<i64, i16>,
+    /// The producers that have written records with that epoch after the last missing offset.
+    continued: HashSet<i64>,
+}
+
+impl TransactionTracker {
+    /// Processes the next batch. Returns whether it is the marker of a transaction that provably
+    /// spans the lost offsets.
+    fn observe(&mut self, header: &BatchHeader) -> bool {
+        let producer_id = header.producer_id;
+        let Some(&epoch) = self.open_epochs.get(&producer_id) else {
+            return false;
+        };
+        if !header.is_control() && header.producer_epoch == epoch {
+            self.continued.insert(producer_id);
+            return false;
+        }
+
+        // A marker or another epoch ends the transaction.
+        self.open_epochs.remove(&producer_id);
+        let has_next_epoch = epoch.checked_add(1) == Some(header.producer_epoch);
+        header.is_control() && has_next_epoch && self.continued.contains(&producer_id)
+    }
+}
+
+/// Gives each marker one of the lost `offsets`.
+///
+/// A known abort keeps its offset, so that the producer state and the later transaction indexes
+/// stay valid. The other markers take the first free offsets, and are omitted if none is left.
+fn assign_offsets<'a>(
+    markers: &'a [LostMarker],
+    offsets: &Range<i64>,
+) -> BTreeMap<i64, &'a LostMarker> {
+    let mut by_offset = BTreeMap::new();
+    for marker in markers {
+        if let Some(offset) = marker.offset {
+            by_offset.insert(offset, marker);
+        }
+    }
+
+    let mut candidates = offsets.clone();
+    for marker in markers.iter().filter(|marker| marker.offset.is_none()) {
+        let Some(free_offset) = candidates.find(|offset| !by_offset.contains_key(offset)) else {
+            break;
+        };
+        by_offset.insert(free_offset, marker);
+    }
+    by_offset
 }

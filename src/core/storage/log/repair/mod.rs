@@ -29,13 +29,16 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use super::Log;
+use super::integrity::Scope;
 use super::listing::offsets_of;
 use super::replay::{apply_batch, at_last_segment, replay_around};
+use super::scan::Boundary;
 use super::segment_output::Output;
 use super::state::{CompactionClaim, Writer};
-use crate::batch::{AnyBatch, BatchBuilder, BatchOptions, header};
+use crate::batch::{AnyBatch, BatchBuilder, BatchHeader, BatchOptions, header};
 use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::disk::Durability;
 use crate::epoch_cache::EpochStart;
@@ -43,7 +46,7 @@ use crate::error::{CleanError, StorageError};
 use crate::names::FileKind;
 use crate::producer_state::ProducerState;
 use crate::quarantine::Reason;
-use crate::segment::{Segments, index_of};
+use crate::segment::{Segment, Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
 type Result<T> = std::result::Result<T, CleanError>;
@@ -74,7 +77,7 @@ pub struct Rewrite<'a> {
     /// Size of the batches that were taken from the old segments.
     copied_bytes: u64,
     /// Position and offset after the last batch that was read from the old segments.
-    read_end: Option<(u64, i64)>,
+    read_end: Option<Boundary>,
 
     /// Producer state after the last batch.
     producers: ProducerState,
@@ -87,6 +90,15 @@ pub struct Rewrite<'a> {
 
     now_ms: i64,
     _no_compaction: CompactionClaim<'a>,
+}
+
+/// Why the segments after the rewritten ones must be replayed. At least one reason applies.
+#[derive(Clone, Copy)]
+struct ReplayReasons {
+    /// The producer state of the log and its snapshots lack the repaired batches, and are replaced.
+    is_state_outdated: bool,
+    /// The new segments may contain other records than the old ones.
+    is_compacted_differently: bool,
 }
 
 impl Log {
@@ -129,33 +141,8 @@ impl Log {
         // The new transaction indexes are built from the producer state at the start of the first
         // segment.
         let mut damaged_ranges = self.damage.ranges().to_vec();
-        let known_ranges = damaged_ranges.clone();
         let up_to_first = segments.get(..=first).unwrap_or_default();
-        // The log is running, so its later snapshots are valid and must be kept.
-        let is_synced = true;
-        let mut producers = at_last_segment(
-            &self.dir,
-            up_to_first,
-            &mut damaged_ranges,
-            is_synced,
-            self.offsets.tiered_start(),
-        )?;
-        // The replay cannot restore producers whose batches are deleted. Take those from the live
-        // state, which the replayed one may replace in `finish`.
-        let writer = self.lock_writer();
-        producers.add_idle_producers(writer.producers());
-        drop(writer);
-
-        // The replay may have found new damage, but has added it only to the local copy of the
-        // ranges. Scanning those segments again publishes it.
-        for range in &damaged_ranges {
-            if !known_ranges.contains(range) {
-                self.rescan(range.segment_base)?;
-            }
-        }
-        if producers.has_skipped_damage {
-            self.record_skipped_damage();
-        }
+        let producers = self.producers_for_rewrite(up_to_first, &mut damaged_ranges)?;
 
         damaged_ranges.retain(|range| offsets.contains(&range.segment_base));
         Ok(Rewrite {
@@ -177,6 +164,43 @@ impl Log {
             now_ms,
             _no_compaction: claim,
         })
+    }
+
+    /// Returns the producer state at the start of the last of `segments`. Damage that the replay
+    /// finds is added to `damaged_ranges`, and recorded in the log. Blocks.
+    fn producers_for_rewrite(
+        &self,
+        segments: &[Arc<Segment>],
+        damaged_ranges: &mut Vec<DamagedRange>,
+    ) -> Result<ProducerState> {
+        let known_ranges = damaged_ranges.clone();
+        // The log is running, so its later snapshots are valid and must be kept.
+        let is_synced = true;
+        let mut producers = at_last_segment(
+            &self.dir,
+            segments,
+            damaged_ranges,
+            is_synced,
+            self.offsets.tiered_start(),
+        )?;
+
+        // The replay cannot restore producers whose batches are deleted. Take those from the live
+        // state, which the replayed one may replace in `finish`.
+        let writer = self.lock_writer();
+        producers.add_idle_producers(writer.producers());
+        drop(writer);
+
+        // The replay may have found new damage, but has added it only to the local copy of the
+        // ranges. Scanning those segments again publishes it.
+        for range in damaged_ranges.iter() {
+            if !known_ranges.contains(range) {
+                self.rescan(range.segment_base)?;
+            }
+        }
+        if producers.has_skipped_damage {
+            self.record_skipped_damage();
+        }
+        Ok(producers)
     }
 
     /// Marks the segment that contains `offsets.start` for a repair, although it is readable. The
@@ -227,7 +251,7 @@ impl Log {
 
         let segments = self.segments.load_full();
         match segments.get(index_of(&segments, offset)) {
-            Some(segment) => self.record_damage(segment),
+            Some(segment) => self.record_damaged_ranges(segment, Scope::All),
             None => Ok(()),
         }
     }
@@ -268,9 +292,12 @@ impl Rewrite<'_> {
         let file = segment.open_log()?;
 
         // Continue after the previous call if that has ended in this segment.
-        let (position, mut expected) = match self.read_end {
-            Some((position, next_offset)) if next_offset > base => (position, next_offset),
-            _ => (0, base),
+        let mut read_end = match self.read_end {
+            Some(previous) if previous.offset > base => previous,
+            _ => Boundary {
+                position: 0,
+                offset: base,
+            },
         };
         let damaged_ranges = self
             .damaged_ranges
@@ -278,27 +305,33 @@ impl Rewrite<'_> {
             .filter(|range| range.segment_base == base)
             .copied()
             .collect();
-        let mut walk = BatchIter::batches(&file, position, size).skipping_damage(damaged_ranges);
+        let mut walk =
+            BatchIter::batches(&file, read_end.position, size).skipping_damage(damaged_ranges);
 
         while let Some(next) = walk.next_complete() {
             let (positioned, bytes) = next.map_err(|error| segment.walk_failed(error))?;
             let first_offset = positioned.first_offset();
-            if first_offset < expected || positioned.batch.next_offset() > end_offset {
+            if first_offset < read_end.offset || positioned.batch.next_offset() > end_offset {
                 return Err(out_of_order(&segment.log().path(), first_offset));
             }
             if first_offset >= offsets.end {
                 break;
             }
 
-            expected = positioned.batch.next_offset();
-            self.read_end = Some((positioned.end(), expected));
+            read_end = Boundary {
+                position: positioned.end(),
+                offset: positioned.batch.next_offset(),
+            };
+            self.read_end = Some(read_end);
             // The walk may start before `offsets`. Those batches are only checked for their order.
-            if expected > offsets.start {
-                self.append(&positioned.batch, bytes)?;
-                self.copied_bytes += bytes.len() as u64;
-                if is_single_batch {
-                    return Ok(expected);
-                }
+            if read_end.offset <= offsets.start {
+                continue;
+            }
+
+            self.append(&positioned.batch, bytes)?;
+            self.copied_bytes += bytes.len() as u64;
+            if is_single_batch {
+                return Ok(read_end.offset);
             }
         }
 
@@ -336,6 +369,16 @@ impl Rewrite<'_> {
         let AnyBatch::Current(header) = batch else {
             return Ok(());
         };
+        self.record_epoch(header);
+
+        match apply_batch(&mut self.producers, header, bytes) {
+            Some(aborted) => self.record_abort(aborted),
+            None => Ok(()),
+        }
+    }
+
+    /// Records the leader epoch of an appended batch.
+    fn record_epoch(&mut self, header: &BatchHeader) {
         let epoch = header.leader_epoch;
         let start_offset = header.base_offset;
         self.has_unknown_epoch |= self.log.expected_epoch(start_offset) != epoch;
@@ -345,16 +388,18 @@ impl Rewrite<'_> {
                 start_offset,
             });
         }
+    }
 
-        let Some(txn) = apply_batch(&mut self.producers, header, bytes) else {
-            return Ok(());
-        };
+    /// Adds a transaction that an appended marker aborts to the new transaction index.
+    fn record_abort(&mut self, txn: AbortedTxn) -> Result<()> {
         let has_marker = |range: &DamagedRange| {
             (range.first_offset..range.next_offset).contains(&txn.last_offset)
         };
         if self.damaged_ranges.iter().any(has_marker) {
             self.restored_aborts.push(txn);
         }
+
+        let output = self.output.as_ref().ok_or(CleanError::Aborted)?;
         output.push_aborted(&txn)
     }
 
@@ -458,17 +503,16 @@ impl Rewrite<'_> {
 
         // The segments are replaced last. After a crash, the damage is then still there, and the
         // whole repair is repeated.
-        //
-        // The producer state of the log lacks the repaired batches in three cases: it was built by
-        // a replay that skipped damage, the repair has restored an abort marker, or the new batches
-        // have filled an offset gap. A larger size is the sign of a filled gap, unless different
-        // compaction explains it.
         let old_bytes: u64 = self.old.iter().map(|segment| segment.size_bytes()).sum();
-        let lacks_repaired_batches = log.damage.was_skipped()
-            || self.has_new_abort()
-            || (self.size_bytes > old_bytes && !is_compacted_differently);
-        if lacks_repaired_batches || is_compacted_differently {
-            self.replay_later_segments(lacks_repaired_batches, is_compacted_differently)?;
+        // A larger size is the sign of a filled offset gap, unless different compaction explains
+        // it.
+        let has_filled_gap = self.size_bytes > old_bytes && !is_compacted_differently;
+        let is_state_outdated = log.damage.was_skipped() || self.has_new_abort() || has_filled_gap;
+        if is_state_outdated || is_compacted_differently {
+            self.replay_later_segments(ReplayReasons {
+                is_state_outdated,
+                is_compacted_differently,
+            })?;
         }
 
         if self.has_unknown_epoch {
@@ -486,21 +530,11 @@ impl Rewrite<'_> {
         }
 
         // The old files go to the quarantine unless each of their bytes was copied to the new ones.
-        let mut kept = Vec::new();
-        if self.copied_bytes < old_bytes {
-            // A file without blocks is the sparse stand-in for a missing `.log` file, and has
-            // nothing to keep.
-            let has_content = |path: &PathBuf| {
-                path.metadata()
-                    .is_ok_and(|file| file.blocks() > 0 || log.missing_segment().is_none())
-            };
-            let paths = self
-                .old
-                .iter()
-                .map(|segment| segment.log().path())
-                .filter(has_content);
-            kept = log.quarantine().link(Reason::Repair, paths)?;
-        }
+        let kept = if self.copied_bytes < old_bytes {
+            self.quarantine_old_files()?
+        } else {
+            Vec::new()
+        };
 
         log.exchange_kept_segments(&self.old, &kept, &self.bases, self.truncations, self.now_ms)?;
         if is_compacted_differently {
@@ -508,6 +542,25 @@ impl Rewrite<'_> {
             log.segments.count_truncation();
         }
         Ok(self.old.len())
+    }
+
+    /// Links the old `.log` files into the quarantine, and returns their paths there.
+    fn quarantine_old_files(&self) -> Result<Vec<PathBuf>> {
+        let mut paths = Vec::new();
+        for segment in &self.old {
+            let path = segment.log().path();
+            let Ok(metadata) = path.metadata() else {
+                continue;
+            };
+
+            // A missing `.log` file was replaced by a sparse one, which has nothing to keep.
+            let replaces_missing_file =
+                metadata.blocks() == 0 && self.log.missing_segment().is_some();
+            if !replaces_missing_file {
+                paths.push(path);
+            }
+        }
+        Ok(self.log.quarantine().link(Reason::Repair, paths)?)
     }
 
     /// Takes the lock of the log. Fails with [`CleanError::Aborted`] if the old segments can no
@@ -518,13 +571,9 @@ impl Rewrite<'_> {
         Ok(writer)
     }
 
-    /// Rebuilds the transaction indexes of the later segments. With `replaces_state`, also their
-    /// snapshots and the producer state of the log. Appends wait only for the last batches.
-    fn replay_later_segments(
-        &mut self,
-        replaces_state: bool,
-        is_compacted_differently: bool,
-    ) -> Result<()> {
+    /// Rebuilds the transaction indexes of the later segments. If the producer state of the log is
+    /// outdated, also replaces it and its snapshots. Appends wait only for the last batches.
+    fn replay_later_segments(&mut self, reasons: ReplayReasons) -> Result<()> {
         let log = self.log;
         let mut producers = std::mem::take(&mut self.producers);
         let mut base = self.offsets.end;
@@ -532,7 +581,7 @@ impl Rewrite<'_> {
         // The replay reads only headers, so a damaged one would replace a correct index entry.
         for segment in log.segments().iter() {
             if segment.base_offset() >= base {
-                log.record_damage(segment)?;
+                log.record_damaged_ranges(segment, Scope::All)?;
             }
         }
 
@@ -542,10 +591,8 @@ impl Rewrite<'_> {
                 .get(index_of(&segments, base))
                 .ok_or(CleanError::Aborted)?;
 
-            // The state at the start of the segment.
-            let snapshot = producers.to_snapshot();
-            // Start of the oldest open transaction, or `base` if there is none.
-            let first_open = producers
+            let snapshot_at_base = producers.to_snapshot();
+            let oldest_open_offset = producers
                 .entries()
                 .filter_map(|entry| entry.txn_first_offset)
                 .fold(base, i64::min);
@@ -553,63 +600,65 @@ impl Rewrite<'_> {
             // Replay the segment without the lock, and then the batches that were appended
             // meanwhile.
             let mut aborts = Vec::new();
-            let mut replay_from = |position, producers: &mut ProducerState| {
-                let (size, _) = log.extent_of(segment).ok_or(CleanError::Aborted)?;
-                replay_around(
-                    segment,
-                    position..size,
-                    i64::MAX,
-                    &log.damage_in(segment),
-                    producers,
-                    &mut aborts,
-                )?;
-                Ok::<_, CleanError>(size)
-            };
-            let position = replay_from(0, &mut producers)?;
+            let position = self.replay_from(segment, 0, &mut producers, &mut aborts)?;
             let mut writer = self.lock_unchanged()?;
-            replay_from(position, &mut producers)?;
+            self.replay_from(segment, position, &mut producers, &mut aborts)?;
 
-            if replaces_state {
-                // If this segment is damaged, the replay has missed any markers in its damaged
-                // ranges. A transaction that was committed there looks open, and a later abort of
-                // its producer would cover the committed records. So all transactions that were
-                // open at the start of the segment count as undecided.
-                let mut damaged_ranges = log.damaged_ranges().to_vec();
-                for range in &mut damaged_ranges {
-                    if range.segment_base == base {
-                        range.first_undecided_offset = range.first_undecided_offset.min(first_open);
-                    }
-                }
-                log.set_damaged_ranges(damaged_ranges);
+            if reasons.is_state_outdated {
+                self.mark_undecided_from(base, oldest_open_offset);
             }
-
-            // A replay that skipped damage may have missed markers, so the old entries are kept and
-            // win over the new ones. After a complete replay, the new entries win.
-            let old = segment.txn_index().entries().unwrap_or_default();
-            if producers.has_skipped_damage {
-                aborts = AbortedTxn::merged(old, aborts);
-            } else if is_compacted_differently {
-                // The old segments may contain aborted records that the new ones do not.
-                aborts = AbortedTxn::merged(aborts, old);
-            }
-            segment.txn_index().replace(&aborts, Durability::Synced)?;
-
+            replace_txn_index(segment, aborts, &producers, reasons)?;
             let snapshot_path = log.dir.file(FileKind::Snapshot, base);
-            if replaces_state && snapshot_path.exists() {
-                log.disk().replace(&snapshot_path, &snapshot)?;
+            if reasons.is_state_outdated && snapshot_path.exists() {
+                log.disk().replace(&snapshot_path, &snapshot_at_base)?;
             }
 
+            // The log may have rolled during the replay, so load the segment list again.
             let segments = log.segments();
-            if let Some(next) = segments.get(index_of(&segments, base) + 1) {
-                base = next.base_offset();
-                continue;
-            }
-
-            if replaces_state {
-                self.replace_producers(&mut writer, producers)?;
-            }
-            return Ok(());
+            let Some(next) = segments.get(index_of(&segments, base) + 1) else {
+                if reasons.is_state_outdated {
+                    self.replace_producers(&mut writer, producers)?;
+                }
+                return Ok(());
+            };
+            base = next.base_offset();
         }
+    }
+
+    /// Replays a segment from `position` to its current end, and returns the position of that end.
+    fn replay_from(
+        &self,
+        segment: &Segment,
+        position: u64,
+        producers: &mut ProducerState,
+        aborts: &mut Vec<AbortedTxn>,
+    ) -> Result<u64> {
+        let (size, _) = self.log.extent_of(segment).ok_or(CleanError::Aborted)?;
+        let damaged_ranges = self.log.damage_in(segment);
+        replay_around(
+            segment,
+            position..size,
+            i64::MAX,
+            &damaged_ranges,
+            producers,
+            aborts,
+        )?;
+        Ok(size)
+    }
+
+    /// Makes the transactions from `first_offset` on undecided if the segment at `base` is damaged.
+    /// Requires the lock of the log.
+    ///
+    /// The replay has missed any markers in the damaged ranges. A transaction that was committed
+    /// there looks open, and a later abort of its producer would cover the committed records.
+    fn mark_undecided_from(&self, base: i64, first_offset: i64) {
+        let mut damaged_ranges = self.log.damaged_ranges().to_vec();
+        for range in &mut damaged_ranges {
+            if range.segment_base == base {
+                range.first_undecided_offset = range.first_undecided_offset.min(first_offset);
+            }
+        }
+        self.log.set_damaged_ranges(damaged_ranges);
     }
 
     /// Replaces the producer state of the log, and removes the snapshots that
@@ -657,6 +706,30 @@ impl Drop for Rewrite<'_> {
             Output::discard(self.log, *base);
         }
     }
+}
+
+/// Writes the transaction index of a later segment. `replayed` and `producers` are the results of
+/// its replay.
+fn replace_txn_index(
+    segment: &Segment,
+    replayed: Vec<AbortedTxn>,
+    producers: &ProducerState,
+    reasons: ReplayReasons,
+) -> Result<()> {
+    let old = segment.txn_index().entries().unwrap_or_default();
+    let aborts = if producers.has_skipped_damage {
+        // The replay may have missed markers, so the old entries are kept and take precedence.
+        AbortedTxn::merged(old, replayed)
+    } else if reasons.is_compacted_differently {
+        // The old segments may contain aborted records that the new ones do not. The old entries
+        // are kept, but the replayed ones take precedence.
+        AbortedTxn::merged(replayed, old)
+    } else {
+        replayed
+    };
+
+    segment.txn_index().replace(&aborts, Durability::Synced)?;
+    Ok(())
 }
 
 fn out_of_order(path: &Path, offset: i64) -> CleanError {

@@ -90,17 +90,14 @@ impl Damage {
         self.ranges.store(Arc::default());
     }
 
-    /// Forgets the unsynced ranges that are repaired or removed, so that later damage at the same
-    /// offsets is not blamed on the power failure. The comparison includes the ends, because a
-    /// range may have no offsets.
+    /// Forgets the unsynced ranges that touch no published damaged range any more. This runs before
+    /// new ranges are published, so that new damage at repaired offsets is not attributed to the
+    /// power failure.
     fn forget_repaired_ranges(&self) {
-        let current = self.ranges.load();
-        self.unsynced_ranges.lock().retain(|unsynced| {
-            current.iter().any(|range| {
-                range.first_offset <= unsynced.next_offset
-                    && unsynced.first_offset <= range.next_offset
-            })
-        });
+        let published = self.ranges.load();
+        self.unsynced_ranges
+            .lock()
+            .retain(|unsynced| published.iter().any(|range| touches(range, unsynced)));
     }
 
     /// Returns whether the producer state, its snapshots or the transaction indexes were built
@@ -136,8 +133,8 @@ impl Damage {
         self.unsynced_ranges.lock().iter().any(contains)
     }
 
-    /// Returns whether `range` is exactly one of the unsynced ranges.
-    pub fn is_unsynced_range(&self, range: &DamagedRange) -> bool {
+    /// Returns whether a damaged range has no synced offsets, so that it equals its unsynced part.
+    pub fn is_wholly_unsynced(&self, range: &DamagedRange) -> bool {
         self.unsynced_ranges.lock().contains(range)
     }
 
@@ -145,8 +142,7 @@ impl Damage {
     /// start cannot derive them from the recovery point, which passes them with the next flush.
     pub fn remaining_unsynced(&self) -> Vec<Range<i64>> {
         let current = self.ranges.load();
-        // Only the end identifies a range, because its unsynced part may start later than the range
-        // itself.
+        // An unsynced range is the last part of a damaged range, so both have the same end offset.
         let is_damaged = |offsets: &Range<i64>| {
             !offsets.is_empty() && current.iter().any(|range| range.next_offset == offsets.end)
         };
@@ -178,6 +174,12 @@ impl Damage {
     pub fn set_dir_checked(&self, modified: Option<SystemTime>) {
         *self.checked_dir_time.lock() = modified;
     }
+}
+
+/// Returns whether the offsets of two ranges overlap or are adjacent. Adjacent ones count, because
+/// a range may have no offsets.
+fn touches(a: &DamagedRange, b: &DamagedRange) -> bool {
+    a.first_offset <= b.next_offset && b.first_offset <= a.next_offset
 }
 
 /// Returns the first offset from `log_start` on that is in one of the ranges.

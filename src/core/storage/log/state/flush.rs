@@ -45,7 +45,7 @@ impl FlushState {
         self.recovery_point.load(Ordering::Acquire)
     }
 
-    /// Returns the base offset of the first completed segment whose indexes are not synced.
+    /// Returns the base offset of the first segment whose indexes are not synced.
     pub fn indexed_point(&self) -> i64 {
         self.indexed_point.load(Ordering::Acquire)
     }
@@ -61,7 +61,8 @@ impl FlushState {
 
     /// Returns the offset for the checkpoint file, at which recovery starts after a crash. Recovery
     /// trusts the records and the indexes of all earlier segments, so this can be lower than the
-    /// recovery point. `is_closed` returns whether the log is closed.
+    /// recovery point. `is_closed` returns whether the log is closed, and is called after the
+    /// offsets are read.
     pub fn recovery_checkpoint(&self, offsets: &Offsets, is_closed: impl FnOnce() -> bool) -> i64 {
         // Read `indexed_point` before the log end: if the log rolls in between, the completed
         // segment is still recovered.
@@ -79,9 +80,14 @@ impl FlushState {
         }
 
         // Stay below the log end offset. If the log rolls there and then crashes, recovery would
-        // start at the new segment, and trust this one although its indexes are not synced. An
-        // empty active segment has no such offset, so its base offset is the limit.
-        synced.min((end.offset - 1).max(end.segment_base))
+        // start at the new segment, and trust this one although its indexes are not synced.
+        let is_active_empty = end.offset <= end.segment_base;
+        let last_in_active_segment = if is_active_empty {
+            end.segment_base
+        } else {
+            end.offset - 1
+        };
+        synced.min(last_in_active_segment)
     }
 
     /// Returns the end offset with which this replica counts for the high watermark. That is the

@@ -215,7 +215,8 @@ fn a_removed_segment_is_not_searched_for_damage() {
 
     bench.log.truncate_to(bases[1] + 2).unwrap();
     assert_eq!(bench.log.extent_of(&removed), None);
-    bench.log.record_damaged_ranges(&removed, false).unwrap();
+    let scope = crate::log::integrity::Scope::Unchecked;
+    bench.log.record_damaged_ranges(&removed, scope).unwrap();
     assert!(bench.log.damaged_ranges().is_empty());
 }
 
