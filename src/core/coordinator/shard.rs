@@ -43,7 +43,7 @@ pub use crate::classic::sync::Assignment;
 pub use crate::modern_group::pending_write::PendingWrite;
 
 /// A deadline in the past, so queued commands are due immediately.
-const NOW_MS: i64 = 0;
+const PAST_DEADLINE_MS: i64 = 0;
 
 /// Maximum number of offsets in an OffsetFetch response that does not count as long-running.
 const QUICK_OFFSETS_MAX: usize = 500;
@@ -116,7 +116,8 @@ impl GroupShard {
         }
     }
 
-    /// Returns whether a group with this id exists that can have committed offsets.
+    /// Returns whether a classic, consumer or streams group has this id. Share groups do not count,
+    /// because they have no committed offsets.
     pub(crate) fn has_group(&self, id: &str) -> bool {
         self.groups.contains_key(id) || self.consumer.contains(id) || self.streams.contains(id)
     }
@@ -179,6 +180,7 @@ impl GroupShard {
         token: Token,
         now: Now,
     ) -> Outcome<Self> {
+        // The step below consumes the request, but does not read its group id.
         let id = std::mem::take(&mut request.group_id);
         if self.groups.contains_key(id.as_str()) {
             let outcome = self.with_group(&id, now, |transition| transition.join(request, token));
@@ -463,7 +465,7 @@ impl Machine for GroupShard {
 
     fn next_deadline_ms(&self) -> Option<i64> {
         if !self.ready.is_empty() {
-            return Some(NOW_MS);
+            return Some(PAST_DEADLINE_MS);
         }
 
         let classic_ms = self.timers.next_deadline_ms();
@@ -537,11 +539,11 @@ impl Machine for GroupShard {
         }
     }
 
-    /// A timeout answers a request but does not remove it from its queue. A JoinGroup request that
-    /// timed out would still be executed, and would create a member whose client has given up.
+    /// JoinGroup and SyncGroup wait for other members, and `NextResolutions` waits until a regular
+    /// expression must be resolved. None of them is timed out.
     ///
-    /// `NextResolutions` is answered only when a regular expression must be resolved, which may
-    /// never happen.
+    /// This also applies while a JoinGroup request is queued behind a write. A request stays in
+    /// that queue after a timeout, so it would create a member whose client has given up.
     fn may_wait_indefinitely(command: &Command) -> bool {
         matches!(
             command,

@@ -82,7 +82,8 @@ impl MarkerWriter {
     pub async fn write(&self, marker: TxnMarker, partitions: &[TopicPartition]) -> Vec<ErrorCode> {
         let deadline = Instant::now() + self.timeout;
 
-        // Appends to all partitions before it waits for the first one.
+        // `write_one` queues its append before it returns the future, so all appends are queued
+        // before the first wait.
         let written: Vec<_> = partitions
             .iter()
             .map(|partition| {
@@ -104,19 +105,27 @@ impl MarkerWriter {
         producer_id: i64,
         since_ms: i64,
     ) -> Option<EndTxn> {
-        // A log directory reports the broker epoch of the previous process only if it has all
-        // writes of that process: after a clean shutdown, or a crash that the page cache survived.
-        // If all directories do, nothing was lost, and a comparison of timestamps could only
-        // mislead.
-        let dirs = self.replicas.log_dirs().dirs();
-        if dirs.iter().all(|dir| dir.previous_broker_epoch().is_some()) {
+        // The lookup compares timestamps, which can give a wrong result. It is therefore only used
+        // if records may have been lost.
+        if self.has_all_earlier_writes() {
             return None;
         }
 
         let partition = self.replicas.by_name(&name.topic, name.partition)?;
         let lookup = partition.cold_read(move |log| log.last_marker_since(producer_id, since_ms));
-        // The lookup runs on a blocking thread. Its panic and a read error both result in `None`.
-        lookup.await?.ok()?
+        match lookup.await {
+            Some(Ok(marker)) => marker,
+            // The read has failed, or its blocking thread has panicked.
+            Some(Err(_)) | None => None,
+        }
+    }
+
+    /// Returns whether this node has all writes of the previous process, which has either shut down
+    /// cleanly or crashed without a loss of the page cache.
+    fn has_all_earlier_writes(&self) -> bool {
+        // A log directory reports the previous broker epoch only if it has all those writes.
+        let dirs = self.replicas.log_dirs().dirs();
+        dirs.iter().all(|dir| dir.previous_broker_epoch().is_some())
     }
 
     /// Waits for `written`, and then syncs an abort marker if the partition has no other replica.

@@ -72,10 +72,11 @@ impl ClassicGroup {
             group.add(loaded_member(member, &protocol), &value.protocol_type);
         }
 
-        group.state = if group.members().len() == 0 {
-            State::Empty
-        } else {
+        let has_members = group.members().len() > 0;
+        group.state = if has_members {
             State::Stable
+        } else {
+            State::Empty
         };
         group.state_since_ms = match value.current_state_timestamp {
             NO_TIMESTAMP => None,
@@ -86,11 +87,13 @@ impl ClassicGroup {
         group.protocol_type = Some(value.protocol_type).filter(|name| !name.is_empty());
         group.protocol = value.protocol;
 
-        match value.leader {
-            Some(leader) => group.leader = Some(leader.into()),
-            // A record with members but without a leader was written when a consumer group was
-            // converted to a classic group. Its members must rejoin to receive an assignment.
-            None => group.is_unassigned = group.is_in(State::Stable),
+        // A record with members but without a leader was written when a consumer group was
+        // converted to a classic group. Its members must rejoin to receive an assignment.
+        group.is_unassigned = has_members && value.leader.is_none();
+
+        // `add` has made the first member the leader, which applies if the record names none.
+        if let Some(leader) = value.leader {
+            group.leader = Some(leader.into());
         }
 
         group.subscribed_topics = group.parse_subscribed_topics();

@@ -310,6 +310,7 @@ impl GroupTransition<'_> {
     /// Responds to all pending SyncGroup requests with `error` and the stored assignment of the
     /// member. `ErrorCode::None` makes these the successful responses that end a rebalance.
     pub fn propagate_assignment(&mut self, error: ErrorCode) {
+        // Only a successful response names the protocol.
         let mut protocol_type = None;
         let mut protocol_name = None;
         if error == ErrorCode::None {
@@ -351,12 +352,16 @@ impl GroupTransition<'_> {
             return;
         }
 
+        let Some(member) = self.group.member(member_id) else {
+            return;
+        };
         // A member sends no heartbeats while it waits for a JoinGroup or SyncGroup response. Such a
         // member stays in the group, and its session timer starts again with the response.
-        let member = self.group.member(member_id);
-        if member.is_some_and(|member| !member.has_satisfied_heartbeat()) {
-            self.fail_member(member_id);
+        if member.has_satisfied_heartbeat() {
+            return;
         }
+
+        self.fail_member(member_id);
     }
 
     /// Ends the join phase: removes the dynamic members that did not rejoin and starts the next
@@ -465,10 +470,11 @@ impl GroupTransition<'_> {
         }
 
         self.group.new_member_added = false;
-        // Each extension lasts one full delay, except for the last, which takes the time that is
-        // left. With a delay of 3 s and a rebalance timeout of 10 s, the timers last 3, 3, 3 and 1
-        // s.
+
+        // An extension lasts one full delay, or the remaining time if that is shorter.
         let next_delay_ms = self.config.initial_rebalance_delay_ms.min(remaining_ms);
+        // Only the last timer can be shorter, so `delay_ms` is a full delay. Deducting it leaves no
+        // time after a shortened extension.
         let next_remaining_ms = (remaining_ms - delay_ms).max(0);
         self.schedule_initial_join(next_delay_ms, next_remaining_ms);
     }

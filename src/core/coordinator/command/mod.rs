@@ -16,7 +16,7 @@ use ottla_pattern::RE2_PROGRAM_BYTES_MAX;
 
 use crate::config::ManagedConfig;
 pub use crate::consumer::regex::VisibleTopics;
-use crate::consumer::regex::{RegexResolution, ResolvedRegexes};
+use crate::consumer::regex::{RegexResolution, ResolutionResult};
 use crate::modern_group::topics::Topics;
 
 mod consumer;
@@ -81,7 +81,7 @@ pub enum Command {
     /// `Response::ResolveRegexes`, as soon as there is such a job.
     NextResolutions,
     /// The result of a [`RegexResolution`].
-    RegexesResolved(ResolvedRegexes),
+    RegexesResolved(ResolutionResult),
 }
 
 impl Command {

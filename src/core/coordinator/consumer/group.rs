@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use ottla_base::Uuid;
 
 use super::member::{ConsumerMemberDetails, Member};
-use super::regex::{Matches, ResolvedRegex, regex_tombstone};
+use super::regex::{Matches, StoredRegex, regex_tombstone};
 use crate::command::Protocol;
 use crate::consumer_protocol::PROTOCOL_TYPE;
 use crate::modern_group::assignment::{self, Owned, Partitions};
@@ -41,7 +41,7 @@ pub struct ConsumerGroupDetails {
     pub hash_checked_at: Option<i64>,
 
     /// Topics of each resolved regular expression.
-    pub regexes: BTreeMap<String, ResolvedRegex>,
+    pub regexes: BTreeMap<String, StoredRegex>,
     /// Last result of matching each regular expression against the topic names; kept in memory
     /// only.
     pub matches: BTreeMap<String, Matches>,

@@ -22,7 +22,7 @@ pub(super) struct HeartbeatResult {
     /// The member as it is once the records are committed.
     pub member: Member,
     /// The member has a new assignment, so its revocation timeout must be started or stopped.
-    pub reconciled: bool,
+    pub has_new_assignment: bool,
 }
 
 impl MemberUpdate<'_> {
@@ -45,11 +45,10 @@ impl MemberUpdate<'_> {
 
         let mut updated = old.clone();
         apply_request(&mut updated, request);
-        let mut subscribed = self.subscribe(&old, updated)?;
+        let mut draft = self.subscribe(&old, updated)?;
 
-        let before_assignment = subscribed.member.clone();
-        self.assign(&mut subscribed, request.owned.as_ref())?;
-        let member = subscribed.member;
+        let has_new_assignment = self.assign(&mut draft, request.owned.as_ref())?;
+        let member = draft.member;
 
         // A member that joins or sends a full request may not know its assignment.
         let sends_assignment = request.member_epoch == JOIN_EPOCH
@@ -61,8 +60,8 @@ impl MemberUpdate<'_> {
         Ok(HeartbeatResult {
             records: self.records,
             response,
-            reconciled: member != before_assignment,
             member,
+            has_new_assignment,
         })
     }
 
@@ -80,13 +79,15 @@ impl MemberUpdate<'_> {
         // topics were already compared with this version of the topic metadata.
         let is_target_current = group.assignment_epoch >= group.epoch
             && group.details.hash_checked_at == Some(self.topics.version());
-        // The full path handles a classic member that switches protocols, a join, an epoch that may
-        // be fenced, and a member that has not reached its target.
-        let is_member_current = member.details.classic.is_none()
-            && member.epoch > JOIN_EPOCH
-            && member.epoch == request.member_epoch
-            && member.is_reconciled_to(group.assignment_epoch);
-        if !is_target_current || !is_member_current || !is_unchanged(member, request) {
+        if !is_target_current {
+            return None;
+        }
+
+        let uses_consumer_protocol = member.details.classic.is_none();
+        let sends_current_epoch = member.epoch > JOIN_EPOCH && member.epoch == request.member_epoch;
+        let has_reached_target = member.is_reconciled_to(group.assignment_epoch);
+        let is_member_current = uses_consumer_protocol && sends_current_epoch && has_reached_target;
+        if !is_member_current || !is_unchanged(member, request) {
             return None;
         }
 

@@ -1,11 +1,11 @@
 //! One step of a consumer group on behalf of one member.
 //!
-//! A heartbeat, or the JoinGroup request of a classic member, passes through three stages:
+//! A heartbeat, or the JoinGroup request of a classic member, passes through two stages:
 //!
 //! 1. `subscribe` applies the member's new subscription, and increments the group epoch if the
 //!    group needs a new assignment.
-//! 2. `update_target` computes a new target assignment if the group epoch is ahead of it.
-//! 3. `reconcile` moves the member towards its part of the target assignment.
+//! 2. `assign` computes a new target assignment if the group epoch is ahead of it, and then moves
+//!    the member towards its part of the target assignment.
 //!
 //! The stages only collect records; the group changes when these are committed and replayed. The
 //! group therefore still contains the old version of the member. Functions that must see the new
@@ -49,8 +49,8 @@ pub(super) struct MemberUpdate<'a> {
     pub records: Vec<Record>,
 }
 
-/// A member with its updated subscription, before the assignment step.
-pub(super) struct Subscribed {
+/// The new version of a member, which `subscribe` creates and `assign` completes.
+pub(super) struct MemberDraft {
     pub member: Member,
     /// The new group epoch.
     pub epoch: i32,
@@ -61,7 +61,7 @@ pub(super) struct Subscribed {
 impl MemberUpdate<'_> {
     /// Applies the new properties of a member and determines the group epoch. `old` is the stored
     /// member.
-    pub fn subscribe(&mut self, old: &Member, member: Member) -> Result<Subscribed, ErrorCode> {
+    pub fn subscribe(&mut self, old: &Member, member: Member) -> Result<MemberDraft, ErrorCode> {
         if member != *old {
             self.records.push(member.metadata_record(&self.group.id));
         }
@@ -73,26 +73,29 @@ impl MemberUpdate<'_> {
             self.validate_regex(&member)?;
         }
 
-        // A new regular expression does not change the assignment until its matching topics are
-        // known. If they are not, `regex_refresh` increments the group epoch later. Without an
-        // expression, there is nothing to resolve.
-        let has_new_regex_topics =
-            has_new_regex && member.regex().is_none_or(|regex| self.is_resolved(regex));
+        // The topics of an unresolved regular expression are not known yet, so it does not affect
+        // the assignment. `regex_refresh` increments the group epoch once they are known.
+        let awaits_resolution = member.regex().is_some_and(|regex| !self.is_resolved(regex));
+        let regex_affects_assignment = has_new_regex && !awaits_resolution;
 
         // The member's preference only matters if it changes the majority.
         let has_new_assignor = old.details.assignor != member.details.assignor
             && self.assignor_name(None) != self.assignor_name(Some(&member));
 
-        let epoch = if has_new_topics || has_new_regex_topics || has_new_assignor {
-            let hash = self.hash_subscribed_topics(&member);
-            self.start_epoch(hash)
-        } else if let Some(hash) = self.changed_metadata_hash(&member) {
-            self.start_epoch(hash)
+        // A new group epoch starts if the member requires a new assignment, or else if the metadata
+        // of the subscribed topics has changed.
+        let needs_assignment = has_new_topics || regex_affects_assignment || has_new_assignor;
+        let next_epoch_hash = if needs_assignment {
+            Some(self.hash_subscribed_topics(&member))
         } else {
-            self.group.epoch
+            self.changed_metadata_hash(&member)
+        };
+        let epoch = match next_epoch_hash {
+            Some(hash) => self.start_epoch(hash),
+            None => self.group.epoch,
         };
 
-        Ok(Subscribed {
+        Ok(MemberDraft {
             member,
             epoch,
             subscription_changed: has_new_topics || has_new_regex,
@@ -106,24 +109,26 @@ impl MemberUpdate<'_> {
     }
 
     /// Moves the member towards its target assignment, which is recomputed if necessary. `owned`
-    /// contains the partitions that the member reports, if any.
+    /// contains the partitions that the member reports, if any. Returns whether the member has
+    /// changed.
     pub fn assign(
         &mut self,
-        subscribed: &mut Subscribed,
+        draft: &mut MemberDraft,
         owned: Option<&Partitions>,
-    ) -> Result<(), ErrorCode> {
-        let (target_epoch, target) = self.update_target(subscribed)?;
-        self.reconcile(subscribed, target_epoch, &target, owned)
+    ) -> Result<bool, ErrorCode> {
+        let (target_epoch, target) = self.update_target(draft)?;
+        self.reconcile(draft, target_epoch, &target, owned)
     }
 
     /// Moves the member towards the existing target assignment, even if that is outdated.
     pub fn assign_existing_target(
         &mut self,
-        subscribed: &mut Subscribed,
+        draft: &mut MemberDraft,
         owned: Option<&Partitions>,
     ) -> Result<(), ErrorCode> {
-        let target = self.group.inherited_target(&subscribed.member);
-        self.reconcile(subscribed, self.group.assignment_epoch, &target, owned)
+        let target = self.group.inherited_target(&draft.member);
+        self.reconcile(draft, self.group.assignment_epoch, &target, owned)?;
+        Ok(())
     }
 
     /// Replaces the previous instance of a static member and keeps its assignment.
@@ -139,15 +144,16 @@ impl MemberUpdate<'_> {
         member
     }
 
-    /// Moves the member one step towards `target`, and adds a record if the member has changed.
+    /// Moves the member one step towards `target`. If that changes the member, adds its record and
+    /// returns true.
     fn reconcile(
         &mut self,
-        subscribed: &mut Subscribed,
+        draft: &mut MemberDraft,
         target_epoch: i32,
         target: &Partitions,
         owned: Option<&Partitions>,
-    ) -> Result<(), ErrorCode> {
-        let before = subscribed.member.clone();
+    ) -> Result<bool, ErrorCode> {
+        let before = draft.member.clone();
         let topic_ids = self.topics.ids(self.group.subscribed_names(&before));
 
         let reconciliation = Reconciliation {
@@ -155,18 +161,19 @@ impl MemberUpdate<'_> {
             target_epoch,
             target,
             subscribed: &topic_ids,
-            subscription_changed: subscribed.subscription_changed,
+            subscription_changed: draft.subscription_changed,
             owned,
         };
         reconciliation
-            .apply(&mut subscribed.member)
+            .apply(&mut draft.member)
             .map_err(|MustRejoin| ErrorCode::FencedMemberEpoch)?;
 
-        if subscribed.member != before {
-            let record = subscribed.member.current_assignment_record(&self.group.id);
+        let has_changed = draft.member != before;
+        if has_changed {
+            let record = draft.member.current_assignment_record(&self.group.id);
             self.records.push(record);
         }
-        Ok(())
+        Ok(has_changed)
     }
 
     /// Deletes the previous regular expression of a member if no other member uses it.
@@ -233,10 +240,10 @@ impl MemberUpdate<'_> {
 
     /// Returns the target assignment of the member and its epoch. Recomputes it if the group epoch
     /// has advanced and the assignment interval has passed.
-    fn update_target(&mut self, subscribed: &Subscribed) -> Result<(i32, Partitions), ErrorCode> {
+    fn update_target(&mut self, draft: &MemberDraft) -> Result<(i32, Partitions), ErrorCode> {
         let group = self.group;
-        let updated = &subscribed.member;
-        let epoch = subscribed.epoch;
+        let updated = &draft.member;
+        let epoch = draft.epoch;
 
         // The previous target stays in use in three cases: it is up to date, it is younger than
         // `group.consumer.assignment.interval.ms`, or its successor did not fit into a batch. In

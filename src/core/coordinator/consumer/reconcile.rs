@@ -47,9 +47,7 @@ impl Reconciliation<'_> {
         }
 
         match member.state {
-            MemberState::Stable if member.epoch != self.target_epoch => {
-                self.advance(member, member.epoch)
-            }
+            MemberState::Stable if member.epoch != self.target_epoch => self.advance(member),
             MemberState::Stable => self.drop_unsubscribed(member),
 
             // The member receives nothing new until it has confirmed the revocation.
@@ -60,14 +58,14 @@ impl Reconciliation<'_> {
             // The member has confirmed its revocation, or other members may have released
             // partitions.
             MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
-                self.advance(member, member.epoch);
+                self.advance(member);
             }
 
             // A newer release wrote a state that this one cannot interpret. The member is fenced,
             // gives up all partitions and rejoins. It then reports that it owns nothing, and starts
             // from the target epoch.
             MemberState::Unknown if self.owned.is_some_and(Partitions::is_empty) => {
-                self.advance(member, self.target_epoch);
+                self.revoke_or_assign(member, self.target_epoch);
             }
             MemberState::Unknown => return Err(MustRejoin),
         }
@@ -78,8 +76,10 @@ impl Reconciliation<'_> {
     /// Returns whether the member may still own revoked partitions. This is assumed if the request
     /// does not contain the owned partitions.
     fn may_own(&self, revoked: &Owned) -> bool {
-        let Some(owned) = self.owned else { return true };
-        assignment::pairs(owned)
+        let Some(reported) = self.owned else {
+            return true;
+        };
+        assignment::pairs(reported)
             .any(|(topic, partition)| assignment::contains(revoked, topic, partition))
     }
 
@@ -91,24 +91,24 @@ impl Reconciliation<'_> {
             return;
         }
 
-        let (retained, dropped): (Owned, Owned) = member
+        let (retained, unsubscribed): (Owned, Owned) = member
             .assigned
             .clone()
             .into_iter()
             .partition(|(topic, _)| self.subscribed.contains(topic));
-        if dropped.is_empty() {
+        if unsubscribed.is_empty() {
             return;
         }
 
-        let mut revoked = member.pending_revocation.clone();
-        assignment::merge(&mut revoked, &dropped);
-
+        // There is no new target, so the member keeps its epoch. The previous epoch is always the
+        // one before the last change of the assignment.
         member.assigned = retained;
-        // There is no new target, so the epoch stays the same. The call only updates the previous
-        // epoch.
-        member.advance_to(member.epoch);
-        // If the request shows that the member has already released them, there is nothing to wait
-        // for.
+        member.previous_epoch = member.epoch;
+
+        // The unsubscribed partitions join any revocation in progress. There is nothing to wait for
+        // if the request shows that the member has already released all of them.
+        let mut revoked = member.pending_revocation.clone();
+        assignment::merge(&mut revoked, &unsubscribed);
         if self.may_own(&revoked) {
             member.state = MemberState::UnrevokedPartitions;
             member.pending_revocation = revoked;
@@ -129,9 +129,15 @@ impl Reconciliation<'_> {
         (retained, revoked)
     }
 
-    /// Moves the member towards its target. It stays in `revocation_epoch` while it has partitions
-    /// to revoke, and otherwise advances to the target epoch.
-    fn advance(&self, member: &mut Member, revocation_epoch: i32) {
+    /// Moves the member towards its target. It keeps its epoch while it has partitions to revoke.
+    fn advance(&self, member: &mut Member) {
+        let revocation_epoch = member.epoch;
+        self.revoke_or_assign(member, revocation_epoch);
+    }
+
+    /// Starts a revocation in `revocation_epoch` if the member has partitions outside its target.
+    /// Otherwise, moves the member to the target epoch and assigns the partitions that are free.
+    fn revoke_or_assign(&self, member: &mut Member, revocation_epoch: i32) {
         let (mut retained, revoked) = self.split_by_target(member);
 
         // A member that has already released these partitions can skip the revocation.

@@ -6,6 +6,10 @@
 //! is returned with [`Command::RegexesResolved`](crate::Command::RegexesResolved). Until then, the
 //! expression matches no topics.
 //!
+//! The [`ResolutionResult`] has one [`ExpressionResult`] per expression. From each, the group keeps
+//! all matching names in memory ([`Matches`]), and writes the authorized ones to the log
+//! ([`StoredRegex`]).
+//!
 //! The *state machine* is the group coordinator, which must not block; the *runtime* is the async
 //! code that drives it. A *version* of the topic metadata is an offset in the metadata log. Each
 //! topic name carries the version that added it, so a repeated resolution only matches newer names.
@@ -58,14 +62,14 @@ type IsVisible = dyn Fn(&str) -> bool + Send + Sync;
 
 /// Topics that match an expression, as stored in its record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ResolvedRegex {
+pub struct StoredRegex {
     pub topics: BTreeSet<String>,
     /// Version of the topic metadata against which the expression was resolved.
     pub version: i64,
     pub timestamp_ms: i64,
 }
 
-impl ResolvedRegex {
+impl StoredRegex {
     pub fn from_record(value: ConsumerGroupRegularExpressionValue) -> Self {
         Self {
             topics: value.topics.into_iter().collect(),
@@ -138,9 +142,9 @@ pub struct RegexResolution {
 
 /// The result of a [`RegexResolution`].
 #[derive(Clone, Debug)]
-pub struct ResolvedRegexes {
+pub struct ResolutionResult {
     pub group_id: Arc<str>,
-    pub regexes: BTreeMap<String, Resolved>,
+    pub regexes: BTreeMap<String, ExpressionResult>,
     /// Version of the topic metadata against which the expressions were resolved.
     pub version: i64,
     pub timestamp_ms: i64,
@@ -148,7 +152,7 @@ pub struct ResolvedRegexes {
 
 /// The result for one expression.
 #[derive(Clone, Debug)]
-pub struct Resolved {
+pub struct ExpressionResult {
     pub matches: Matches,
     /// Matching failed in this resolution, not in an earlier one.
     pub has_just_failed: bool,
@@ -159,14 +163,14 @@ pub struct Resolved {
 impl RegexResolution {
     /// Matches all expressions. `has_time` is called before each name; once it returns false,
     /// expressions that are not finished fail.
-    pub fn run(self, mut has_time: impl FnMut() -> bool) -> ResolvedRegexes {
+    pub fn run(self, mut has_time: impl FnMut() -> bool) -> ResolutionResult {
         let mut regexes = BTreeMap::new();
         for (regex, previous) in &self.regexes {
             let resolved = self.resolve(regex, previous.as_ref(), &mut has_time);
             regexes.insert(regex.clone(), resolved);
         }
 
-        ResolvedRegexes {
+        ResolutionResult {
             group_id: self.group_id,
             regexes,
             version: self.topics.version(),
@@ -181,14 +185,14 @@ impl RegexResolution {
         regex: &str,
         previous: Option<&Matches>,
         has_time: impl FnMut() -> bool,
-    ) -> Resolved {
+    ) -> ExpressionResult {
         let matches = match previous {
             None => self.match_new_names(regex, &BTreeSet::new(), BEFORE_ALL_TOPICS, has_time),
             Some(Matches::Names { names, version }) => {
                 self.match_new_names(regex, names, *version, has_time)
             }
             Some(Matches::Failed(error)) => {
-                return Resolved {
+                return ExpressionResult {
                     matches: Matches::Failed(*error),
                     has_just_failed: false,
                     topics: None,
@@ -196,7 +200,7 @@ impl RegexResolution {
             }
         };
 
-        Resolved {
+        ExpressionResult {
             has_just_failed: matches!(matches, Matches::Failed(_)),
             topics: self.visible_matches(&matches),
             matches,
@@ -252,7 +256,7 @@ impl RegexResolution {
     }
 }
 
-impl ResolvedRegexes {
+impl ResolutionResult {
     /// Returns an empty result for a resolution that was aborted. Its version and timestamp are
     /// placeholders that are never stored. A later heartbeat starts another resolution.
     pub fn none(group_id: Arc<str>) -> Self {
@@ -303,20 +307,21 @@ mod tests {
     #[test]
     fn names_are_matched_once() {
         let topics = Topics::new(1, ["a1", "a2", "b1"].map(topic));
-        let mut names = 0;
-        let mut count = || {
-            names += 1;
+        let mut names_tested = 0;
+        let mut count_name = || {
+            names_tested += 1;
             true
         };
 
-        let first = resolution(&topics, None).run(&mut count);
-        let first = first.regexes["a.*"].matches.clone();
+        let first = resolution(&topics, None).run(&mut count_name);
+        let first_matches = first.regexes["a.*"].matches.clone();
 
-        let gone = topics.by_name("a1").map(|topic| topic.id);
-        let topics = topics.changed(2, gone, ["a3", "b2"].map(topic));
-        let second = resolution(&topics, Some(first)).run(&mut count);
+        let deleted = topics.by_name("a1").map(|topic| topic.id);
+        let topics = topics.changed(2, deleted, ["a3", "b2"].map(topic));
+        let second = resolution(&topics, Some(first_matches)).run(&mut count_name);
 
-        assert_eq!(names, 3 + 2);
+        // The second resolution only tests the two new names.
+        assert_eq!(names_tested, 3 + 2);
         let expected = ["a2", "a3"].map(str::to_owned);
         assert_eq!(second.regexes["a.*"].topics, Some(BTreeSet::from(expected)));
     }

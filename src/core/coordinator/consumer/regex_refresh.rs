@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use super::group::ConsumerGroup;
-use super::regex::{Matches, RegexResolution, ResolvedRegex, ResolvedRegexes};
+use super::regex::{Matches, RegexResolution, ResolutionResult, StoredRegex};
 use crate::command::{ConsumerHeartbeat, Response};
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::GroupOutcome;
@@ -81,18 +81,27 @@ impl GroupShard {
         let member = group.and_then(|group| group.member(&request.member_id));
         let stored_regex = member.and_then(|member| member.details.regex.as_deref());
         let regex = request.topic_regex.as_deref().or(stored_regex);
+        let member_regex = regex.filter(|regex| !regex.is_empty());
 
-        let refresh_interval_ms = self.managed_config(id).consumer.regex_refresh_interval_ms;
-        let schedule = Schedule {
-            group,
-            member_regex: regex.filter(|regex| !regex.is_empty()),
-            topics: &self.topics,
-            refresh_interval_ms: refresh_interval_ms.into(),
-            now_ms: now.wall_ms,
-        };
-        let Some(regexes) = schedule.expressions_to_resolve() else {
+        let mut regexes = BTreeMap::new();
+        if let Some(group) = group {
+            let refresh_interval_ms = self.managed_config(id).consumer.regex_refresh_interval_ms;
+            let schedule = Schedule {
+                group,
+                topics: &self.topics,
+                refresh_interval_ms: refresh_interval_ms.into(),
+                now_ms: now.wall_ms,
+            };
+            if schedule.is_due(member_regex) {
+                regexes = schedule.expressions(member_regex);
+            }
+        } else if let Some(regex) = member_regex {
+            // This heartbeat creates the group, so there are no previous matches.
+            regexes.insert(regex.to_owned(), None);
+        }
+        if regexes.is_empty() {
             return;
-        };
+        }
 
         let resolution = RegexResolution {
             group_id: id.clone(),
@@ -109,11 +118,11 @@ impl GroupShard {
     /// epoch is incremented.
     pub(crate) fn regexes_resolved(
         &mut self,
-        resolved: ResolvedRegexes,
+        mut result: ResolutionResult,
         token: Token,
         now: Now,
     ) -> Outcome<Self> {
-        let id = resolved.group_id.clone();
+        let id = result.group_id.clone();
         self.resolutions.running.remove(&id);
 
         // The group may have been deleted or converted while the resolution was running.
@@ -124,11 +133,26 @@ impl GroupShard {
         // An aborted resolution has no results. It still counts as an attempt for the minimum
         // interval.
         group.details.regexes_tried_at_ms = Some(now.wall_ms);
-        if resolved.regexes.is_empty() {
+        if result.regexes.is_empty() {
             return Outcome::respond(token, Response::Done);
         }
 
-        let records = store_matches(group, resolved, &self.topics);
+        // The last subscriber of an expression may have left while the resolution was running.
+        let subscribed = subscribed_regexes(group);
+        result
+            .regexes
+            .retain(|regex, _| subscribed.contains(regex.as_str()));
+
+        let updated = regexes_to_store(group, &result);
+        let records = resolution_records(group, &subscribed, &updated, &self.topics);
+
+        // The next resolution continues from these matches, even if the write fails.
+        group.details.matches = result
+            .regexes
+            .into_iter()
+            .map(|(regex, expression)| (regex, expression.matches))
+            .collect();
+
         let step = GroupOutcome {
             records,
             response: Some((token, Response::Done)),
@@ -138,57 +162,51 @@ impl GroupShard {
     }
 }
 
-/// Inputs for the decision whether a heartbeat starts a resolution.
+/// Decides whether a heartbeat starts a resolution in an existing group.
+///
+/// An expression that is new to the group is resolved at once. Otherwise, resolutions are at least
+/// `INTERVAL_MIN_MS` apart, and need one of these reasons:
+///
+/// - The record of the member's expression is still missing.
+/// - A topic was created since the last resolution.
+/// - The last resolution has *expired*: it is older than the refresh interval.
 struct Schedule<'a> {
-    /// `None` if the group does not exist yet.
-    group: Option<&'a ConsumerGroup>,
-    /// The expression of the member after this heartbeat.
-    member_regex: Option<&'a str>,
+    group: &'a ConsumerGroup,
     topics: &'a Topics,
     refresh_interval_ms: i64,
     now_ms: i64,
 }
 
 impl Schedule<'_> {
-    /// Returns all expressions of the group with their previous matches if a resolution is due.
-    fn expressions_to_resolve(&self) -> Option<BTreeMap<String, Option<Matches>>> {
-        if !self.has_new_regex() && !self.is_refresh_due() {
-            return None;
+    /// Returns whether a resolution is due. `member_regex` is the expression of the heartbeat's
+    /// sender.
+    fn is_due(&self, member_regex: Option<&str>) -> bool {
+        let details = &self.group.details;
+
+        if let Some(regex) = member_regex
+            && !details.regexes.contains_key(regex)
+        {
+            // An expression with matches was resolved before, but its record was not written. The
+            // retry waits, so that not every heartbeat starts another resolution.
+            let is_new = !details.matches.contains_key(regex);
+            return is_new || !self.was_tried_recently();
         }
 
-        let mut regexes = self.group.map(subscribed_regexes).unwrap_or_default();
-        regexes.extend(self.member_regex);
-        if regexes.is_empty() {
-            return None;
-        }
-
-        let with_matches = |regex: &str| (regex.to_owned(), self.previous_matches(regex));
-        Some(regexes.into_iter().map(with_matches).collect())
-    }
-
-    /// Returns whether this coordinator has never matched the member's expression. Such an
-    /// expression is resolved at once, regardless of the minimum interval.
-    ///
-    /// An expression that has matches but no record is not new: the write of its record has failed.
-    /// If it counted as new, every heartbeat would start another resolution.
-    fn has_new_regex(&self) -> bool {
-        let Some(regex) = self.unresolved_regex() else {
+        let Some(last) = self.last_resolution() else {
             return false;
         };
-        self.group
-            .is_none_or(|group| !group.details.matches.contains_key(regex))
+        let has_new_topic = last.version < self.topics.last_topic_added_version();
+        let is_outdated = has_new_topic || self.is_expired();
+        is_outdated && !self.was_tried_recently()
     }
 
-    /// Returns whether the stored topics may be outdated and the minimum interval has passed. They
-    /// may be outdated if a topic was created, the last resolution has expired, or the member's
-    /// expression has no record.
-    fn is_refresh_due(&self) -> bool {
-        let last = self.last_resolution();
-        let has_new_topic =
-            last.is_some_and(|last| last.version < self.topics.last_topic_added_version());
-        let is_outdated = has_new_topic || self.is_expired() || self.unresolved_regex().is_some();
+    /// Returns the expressions of the group and of the sender, each with its previous matches.
+    fn expressions(&self, member_regex: Option<&str>) -> BTreeMap<String, Option<Matches>> {
+        let mut regexes = subscribed_regexes(self.group);
+        regexes.extend(member_regex);
 
-        is_outdated && !self.was_tried_recently()
+        let with_matches = |regex: &str| (regex.to_owned(), self.previous_matches(regex));
+        regexes.into_iter().map(with_matches).collect()
     }
 
     /// Returns whether the last resolution is older than the refresh interval.
@@ -200,33 +218,22 @@ impl Schedule<'_> {
     /// Returns whether a resolution was written or attempted within the minimum interval.
     fn was_tried_recently(&self) -> bool {
         let resolved_at_ms = self.last_resolution().map(|last| last.timestamp_ms);
-        let tried_at_ms = self
-            .group
-            .and_then(|group| group.details.regexes_tried_at_ms);
+        let tried_at_ms = self.group.details.regexes_tried_at_ms;
 
         // A timestamp in the future comes from an incorrect clock and is ignored.
         let is_recent = |at_ms| (0..INTERVAL_MIN_MS).contains(&self.age_ms(at_ms));
         resolved_at_ms.is_some_and(is_recent) || tried_at_ms.is_some_and(is_recent)
     }
 
-    /// Returns the member's expression if the group has no record of it.
-    fn unresolved_regex(&self) -> Option<&str> {
-        let regex = self.member_regex?;
-        match self.group {
-            Some(group) if group.details.regexes.contains_key(regex) => None,
-            _ => Some(regex),
-        }
-    }
-
     /// Returns the version and time of the last resolution. The expressions are resolved together,
     /// so any of them has these values.
-    fn last_resolution(&self) -> Option<&ResolvedRegex> {
-        self.group?.details.regexes.values().next()
+    fn last_resolution(&self) -> Option<&StoredRegex> {
+        self.group.details.regexes.values().next()
     }
 
     /// Returns the matches from which the resolution of an expression continues.
     fn previous_matches(&self, regex: &str) -> Option<Matches> {
-        match self.group?.details.matches.get(regex)? {
+        match self.group.details.matches.get(regex)? {
             // Failed expressions are retried only after the last resolution has expired.
             Matches::Failed(_) if self.is_expired() => None,
             matches => Some(matches.clone()),
@@ -245,43 +252,27 @@ fn subscribed_regexes(group: &ConsumerGroup) -> BTreeSet<&str> {
         .collect()
 }
 
-/// Stores the matches and returns the records of the expressions that still have subscribers.
-fn store_matches(
-    group: &mut ConsumerGroup,
-    resolution: ResolvedRegexes,
-    topics: &Topics,
-) -> Vec<Record> {
-    let subscribed = subscribed_regexes(group);
-
-    let mut matches = BTreeMap::new();
+/// Returns the new value to store for each expression of a resolution.
+fn regexes_to_store(
+    group: &ConsumerGroup,
+    result: &ResolutionResult,
+) -> BTreeMap<String, StoredRegex> {
     let mut updated = BTreeMap::new();
-    for (regex, resolved) in resolution.regexes {
-        // The last subscriber may have left while the resolution was running.
-        if !subscribed.contains(regex.as_str()) {
-            continue;
-        }
-
+    for (regex, expression) in &result.regexes {
         // If matching failed, the expression keeps its stored topics, so that its subscribers keep
         // their partitions. A previous coordinator may have resolved an expression that fails on
         // this broker.
-        let old_topics = group.details.regexes.get(&regex).map(|old| &old.topics);
-        let new_topics = resolved
-            .topics
-            .or_else(|| old_topics.cloned())
-            .unwrap_or_default();
+        let old_topics = group.details.regexes.get(regex).map(|old| &old.topics);
+        let topics = expression.topics.as_ref().or(old_topics);
 
-        let stored = ResolvedRegex {
-            topics: new_topics,
-            version: resolution.version,
-            timestamp_ms: resolution.timestamp_ms,
+        let value = StoredRegex {
+            topics: topics.cloned().unwrap_or_default(),
+            version: result.version,
+            timestamp_ms: result.timestamp_ms,
         };
-        updated.insert(regex.clone(), stored);
-        matches.insert(regex, resolved.matches);
+        updated.insert(regex.clone(), value);
     }
-
-    let records = resolution_records(group, &subscribed, &updated, topics);
-    group.details.matches = matches;
-    records
+    updated
 }
 
 /// Returns the records of the `updated` expressions, followed by a new group epoch if the group
@@ -289,7 +280,7 @@ fn store_matches(
 fn resolution_records(
     group: &ConsumerGroup,
     subscribed_regexes: &BTreeSet<&str>,
-    updated: &BTreeMap<String, ResolvedRegex>,
+    updated: &BTreeMap<String, StoredRegex>,
     topics: &Topics,
 ) -> Vec<Record> {
     if updated.is_empty() {
@@ -312,7 +303,7 @@ fn resolution_records(
 }
 
 /// Returns whether `resolved` has other topics than the group has stored for the expression.
-fn changes_topics(group: &ConsumerGroup, regex: &str, resolved: &ResolvedRegex) -> bool {
+fn changes_topics(group: &ConsumerGroup, regex: &str, resolved: &StoredRegex) -> bool {
     match group.details.regexes.get(regex) {
         Some(stored) => stored.topics != resolved.topics,
         // An unresolved expression matches no topics, so a first result without topics is no
@@ -326,7 +317,7 @@ fn changes_topics(group: &ConsumerGroup, regex: &str, resolved: &ResolvedRegex) 
 fn updated_metadata_hash(
     group: &ConsumerGroup,
     subscribed_regexes: &BTreeSet<&str>,
-    updated: &BTreeMap<String, ResolvedRegex>,
+    updated: &BTreeMap<String, StoredRegex>,
     topics: &Topics,
 ) -> i64 {
     let stored = &group.details.regexes;

@@ -1,14 +1,16 @@
 //! Replay of committed consumer group records.
 //!
-//! A record without a value is a tombstone. The second argument of `change` says whether a missing
-//! group is created: after compaction, any record can be the first of its group, but a tombstone
-//! must not create one.
+//! After compaction, any record can be the first of its group, so any record with a value creates a
+//! missing group. A tombstone, which has no value, never does.
 
 use super::group::Consumer;
 use super::member::Member;
-use super::regex::ResolvedRegex;
+use super::regex::StoredRegex;
 use crate::modern_group::{ModernGroups, assignment};
-use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey};
+use crate::records::{
+    ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataValue,
+    ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey,
+};
 
 impl ModernGroups<Consumer> {
     /// Applies a record. Returns it as an error if it does not belong to a consumer group, so that
@@ -21,13 +23,13 @@ impl ModernGroups<Consumer> {
             // An obsolete record type. Only its existence is noted, so that it can be deleted
             // later.
             Record::ConsumerGroupPartitionMetadata(key, value) => {
-                self.change(&key.group, value.is_some(), |group| {
+                let may_create = value.is_some();
+                self.change(&key.group, may_create, |group| {
                     group.details.has_partition_metadata = value.is_some();
                 });
             }
             Record::ConsumerGroupMemberMetadata(key, value) => {
-                let update = value.map(|value| |member: &mut Member| member.replay_metadata(value));
-                self.replay_member(&key, update);
+                self.replay_member(&key, value.map(metadata_update));
             }
             Record::ConsumerGroupTargetAssignmentMetadata(key, value) => {
                 self.replay_target_metadata(&key, value);
@@ -37,9 +39,7 @@ impl ModernGroups<Consumer> {
                 self.replay_target(&key, target);
             }
             Record::ConsumerGroupCurrentMemberAssignment(key, value) => {
-                let update = value
-                    .map(|value| |member: &mut Member| member.replay_current_assignment(value));
-                self.replay_current_assignment(&key, update);
+                self.replay_current_assignment(&key, value.map(assignment_update));
             }
             Record::ConsumerGroupRegularExpression(key, value) => self.replay_regex(key, value),
             other => return Err(Box::new(other)),
@@ -54,9 +54,10 @@ impl ModernGroups<Consumer> {
         value: Option<ConsumerGroupRegularExpressionValue>,
     ) {
         let regex = key.regular_expression;
-        self.change(&key.group, value.is_some(), |group| match value {
+        let may_create = value.is_some();
+        self.change(&key.group, may_create, |group| match value {
             Some(value) => {
-                let resolved = ResolvedRegex::from_record(value);
+                let resolved = StoredRegex::from_record(value);
                 group.details.regexes.insert(regex, resolved);
             }
             None => {
@@ -68,4 +69,14 @@ impl ModernGroups<Consumer> {
             }
         });
     }
+}
+
+/// Returns the update that applies a metadata record to its member.
+fn metadata_update(value: ConsumerGroupMemberMetadataValue) -> impl FnOnce(&mut Member) {
+    move |member: &mut Member| member.replay_metadata(value)
+}
+
+/// Returns the update that applies a current assignment record to its member.
+fn assignment_update(value: ConsumerGroupCurrentMemberAssignmentValue) -> impl FnOnce(&mut Member) {
+    move |member: &mut Member| member.replay_current_assignment(value)
 }

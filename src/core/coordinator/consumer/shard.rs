@@ -105,7 +105,7 @@ impl GroupShard {
         // `downgrade` returns `None` if the metadata of a classic member cannot be parsed. The
         // group then stays a consumer group.
         let may_downgrade = self.config.consumer_migration.allows_downgrade()
-            && migration::only_classic_without(group, leaving, self.config.max_size);
+            && migration::can_downgrade_without(group, leaving, self.config.max_size);
         if may_downgrade && let Some(step) = migration::downgrade(group, leaving, &self.topics, now)
         {
             return step;
@@ -126,14 +126,14 @@ impl GroupShard {
         let session_ms = config.session_timeout_ms;
 
         // A new group is only stored in the shard when its records are replayed.
-        let mut records = Vec::new();
-        let new_group = if self.consumer.contains(id) {
-            None
-        } else {
-            Some(self.create_consumer_group(id, request, config, &mut records)?)
-        };
-        let Some(group) = new_group.as_ref().or_else(|| self.consumer.groups.get(id)) else {
-            return Err(self.consumer_error(ErrorCode::GroupIdNotFound, request));
+        let mut new_group = None;
+        let (group, records) = match self.consumer.groups.get(id) {
+            Some(group) => (group, Vec::new()),
+            None => {
+                let (group, records) = self.create_consumer_group(id, request, config)?;
+                let group: &ConsumerGroup = new_group.insert(group);
+                (group, records)
+            }
         };
 
         let update = MemberUpdate {
@@ -161,16 +161,15 @@ impl GroupShard {
         let member = &result.member;
         self.member_timers
             .start(Wait::Session, id, &member.id, session_ms, now);
-        if result.reconciled {
-            self.member_timers.revocation(id, member, now);
+        if result.has_new_assignment {
+            self.member_timers.update_revocation(id, member, now);
         }
 
         // A new group that already has members was converted from a classic group, whose waiting
         // JoinGroup and SyncGroup requests must be failed.
+        let upgraded_group = new_group.filter(|group| !group.is_empty());
         let mut step = GroupOutcome::records(result.records);
-        if let Some(group) = new_group
-            && !group.is_empty()
-        {
+        if let Some(group) = upgraded_group {
             step.rejections = self.begin_upgrade(&group, &member.id, now);
         }
 
@@ -180,9 +179,8 @@ impl GroupShard {
     /// Notes that the stored metadata hash matches the current topics, so that later heartbeats
     /// skip its computation.
     ///
-    /// Does nothing if `records` contain a new group epoch, because the new hash is only stored
-    /// when they are committed. If that write failed after the old hash was marked as checked,
-    /// later heartbeats would miss the change of the topics.
+    /// Does nothing if `records` contain a new group epoch. The stored hash may then be outdated,
+    /// and remains so if the write fails. A later heartbeat must therefore check it again.
     pub(super) fn mark_hash_checked(&mut self, id: &str, records: &[Record]) {
         let has_new_epoch = records
             .iter()
@@ -196,7 +194,7 @@ impl GroupShard {
         }
     }
 
-    /// Returns the consumer group that this heartbeat creates, and adds the records that must
+    /// Returns the consumer group that this heartbeat creates, and the records that must
     /// precede those of the member. Both depend on the current use of the group id:
     ///
     /// - Unused: an empty group and no records.
@@ -208,8 +206,7 @@ impl GroupShard {
         id: &Arc<str>,
         request: &ConsumerHeartbeat,
         config: &ConsumerGroupConfig,
-        records: &mut Vec<Record>,
-    ) -> Result<ConsumerGroup, HeartbeatError> {
+    ) -> Result<(ConsumerGroup, Vec<Record>), HeartbeatError> {
         // Only a join creates a group, and it never takes over the id of a streams or share group.
         let has_other_type = self.streams.contains(id) || self.share.contains(id);
         if request.member_epoch != JOIN_EPOCH || has_other_type {
@@ -217,17 +214,17 @@ impl GroupShard {
         }
 
         let Some(classic) = self.groups.get(id) else {
-            return Ok(ConsumerGroup::new(id.clone()));
+            return Ok((ConsumerGroup::new(id.clone()), Vec::new()));
         };
 
-        records.push(Record::GroupMetadata(classic.key(), None));
+        let mut records = vec![Record::GroupMetadata(classic.key(), None)];
         if classic.is_in(State::Empty) {
-            return Ok(ConsumerGroup::new(id.clone()));
+            return Ok((ConsumerGroup::new(id.clone()), records));
         }
 
         let policy = self.config.consumer_migration;
         let group = migration::upgrade(classic, policy, config.max_size, &self.topics)?;
         records.extend(group.creation_records());
-        Ok(group)
+        Ok((group, records))
     }
 }

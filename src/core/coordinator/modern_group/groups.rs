@@ -83,38 +83,42 @@ impl<T: GroupType> ModernGroups<T> {
         });
     }
 
-    /// Replays the metadata of a member. `update` applies the value; `None` is a tombstone, which
-    /// removes the member.
-    pub fn replay_member(&mut self, key: &MemberKey, update: Option<impl FnOnce(&mut Member<T>)>) {
-        self.change(&key.group, update.is_some(), |group| match update {
-            Some(update) => group.update(&key.member, update),
+    /// Replays the metadata of a member. `apply_value` copies the record's value into the member.
+    /// It is `None` for a tombstone, which removes the member.
+    pub fn replay_member(
+        &mut self,
+        key: &MemberKey,
+        apply_value: Option<impl FnOnce(&mut Member<T>)>,
+    ) {
+        let may_create = apply_value.is_some();
+        self.change(&key.group, may_create, |group| match apply_value {
+            Some(apply_value) => group.update(&key.member, apply_value),
             None => {
                 group.remove(&key.member);
             }
         });
     }
 
-    /// Replays the current assignment of a member. `update` applies the value; `None` is a
-    /// tombstone.
+    /// Replays the current assignment of a member. `apply_value` copies the record's value into the
+    /// member. It is `None` for a tombstone, which clears the assignment but keeps the member.
     pub fn replay_current_assignment(
         &mut self,
         key: &MemberKey,
-        update: Option<impl FnOnce(&mut Member<T>)>,
+        apply_value: Option<impl FnOnce(&mut Member<T>)>,
     ) {
-        self.change(&key.group, update.is_some(), |group| match update {
-            Some(update) => group.update(&key.member, update),
-            // `update` would create a missing member, which a tombstone must not do. The member
-            // itself is removed by the tombstone of its metadata.
-            None if group.member(&key.member).is_some() => {
-                group.update(&key.member, Member::clear_assignment);
-            }
-            None => {}
+        let may_create = apply_value.is_some();
+        self.change(&key.group, may_create, |group| match apply_value {
+            Some(apply_value) => group.update(&key.member, apply_value),
+            // `ModernGroup::update` creates a missing member, which a tombstone must not do.
+            None if group.member(&key.member).is_none() => {}
+            None => group.update(&key.member, Member::clear_assignment),
         });
     }
 
     /// Replays the target assignment of a member.
     pub fn replay_target(&mut self, key: &MemberKey, target: Option<T::Target>) {
-        self.change(&key.group, target.is_some(), |group| {
+        let may_create = target.is_some();
+        self.change(&key.group, may_create, |group| {
             match target {
                 Some(target) => group.targets.insert(key.member.as_str().into(), target),
                 None => group.targets.remove(key.member.as_str()),
@@ -128,7 +132,8 @@ impl<T: GroupType> ModernGroups<T> {
         key: &GroupKey,
         value: Option<TargetAssignmentMetadataValue>,
     ) {
-        self.change(&key.group, value.is_some(), |group| match value {
+        let may_create = value.is_some();
+        self.change(&key.group, may_create, |group| match value {
             Some(value) => {
                 group.assignment_epoch = value.assignment_epoch;
                 group.assigned_at_ms = value.assignment_timestamp;

@@ -60,24 +60,27 @@ impl GroupShard {
     /// Offsets that are committed without a group create an empty classic group with that id. The
     /// first record of a consumer or streams group with the same id replaces the classic group.
     pub(crate) fn replay_modern(&mut self, record: Record, now: Now) {
-        // The first record of a consumer group may be that of a member, because the group epoch is
-        // only written once a member has a subscription.
-        let group = match &record {
-            Record::ConsumerGroupMetadata(key, Some(_)) => Some(key.group.as_str()),
-            Record::ConsumerGroupMemberMetadata(key, Some(_)) => Some(key.group.as_str()),
-            other => streams::group_of(other),
-        };
-        if let Some(group) = group {
-            self.remove_classic(group);
+        if let Some(id) = group_created_by(&record) {
+            self.remove_classic(id);
         }
 
-        // Each group type returns the records that are not its own.
-        let Err(record) = self.consumer.replay(record) else {
-            return;
-        };
-        let Err(record) = self.streams.replay(*record) else {
-            return;
-        };
-        self.share.replay(*record, now.wall_ms);
+        // The record is offered to each group type in turn. A type applies its own records, and
+        // hands any other record back as `Err`.
+        if let Err(not_consumer) = self.consumer.replay(record)
+            && let Err(not_streams) = self.streams.replay(*not_consumer)
+        {
+            self.share.replay(*not_streams, now.wall_ms);
+        }
+    }
+}
+
+/// Returns the group id if the record can be the first one of a consumer or streams group.
+fn group_created_by(record: &Record) -> Option<&str> {
+    match record {
+        Record::ConsumerGroupMetadata(key, Some(_)) => Some(key.group.as_str()),
+        // The record of a member may come first, because the group epoch is only written once a
+        // member has a subscription.
+        Record::ConsumerGroupMemberMetadata(key, Some(_)) => Some(key.group.as_str()),
+        other => streams::group_of(other),
     }
 }

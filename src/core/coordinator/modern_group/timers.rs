@@ -72,7 +72,12 @@ impl MemberTimers {
 
     /// Starts the revocation timeout if the member has something to revoke, and cancels it
     /// otherwise.
-    pub fn revocation<T: GroupType>(&mut self, group: &Arc<str>, member: &Member<T>, now: Now) {
+    pub fn update_revocation<T: GroupType>(
+        &mut self,
+        group: &Arc<str>,
+        member: &Member<T>,
+        now: Now,
+    ) {
         let key = key(Wait::Revocation, group, &member.id);
         if member.state == MemberState::UnrevokedPartitions {
             let at_ms = now.uptime_ms + i64::from(member.rebalance_timeout_ms);
@@ -110,7 +115,7 @@ impl MemberTimers {
         now: Now,
     ) {
         self.start(Wait::Session, group, &member.id, session_timeout_ms, now);
-        self.revocation(group, member, now);
+        self.update_revocation(group, member, now);
     }
 
     /// Schedules an expired timer again, after a short delay.
@@ -151,20 +156,20 @@ impl GroupShard {
         let outcome = match key.wait {
             Wait::FirstAssignment => self.first_assignment(key.group, now),
             Wait::Session | Wait::Revocation | Wait::Join | Wait::Sync => {
-                self.remove_timed_out_member(key, epoch, now)
+                self.on_member_timeout(key, epoch, now)
             }
         };
         Some(outcome)
     }
 
     /// Starts the write that removes the member of an expired timer, if the timer still applies.
-    fn remove_timed_out_member(
+    fn on_member_timeout(
         &mut self,
         key: TimerKey,
         epoch: RevocationEpoch,
         now: Now,
     ) -> Outcome<Self> {
-        let Some(step) = self.timed_out_member_removal(&key, epoch, now) else {
+        let Some(step) = self.removal_step(&key, epoch, now) else {
             return Outcome::default();
         };
 
@@ -185,7 +190,7 @@ impl GroupShard {
 
     /// Returns the step that removes a member whose timer has expired, or `None` if the member has
     /// left or has revoked its partitions.
-    fn timed_out_member_removal(
+    fn removal_step(
         &self,
         key: &TimerKey,
         epoch: RevocationEpoch,
@@ -258,9 +263,13 @@ fn timed_out_member<'a, T: GroupType>(
     epoch: RevocationEpoch,
 ) -> Option<&'a Member<T>> {
     let member = group.member(&key.member)?;
-    match epoch {
-        // A member with another epoch has completed the revocation, or has left temporarily.
-        Some(epoch) if member.epoch != epoch => None,
-        _ => Some(member),
+
+    // Only a revocation timer has an epoch. A member that has left this epoch has completed the
+    // revocation, or has left the group temporarily.
+    let is_revocation_over = epoch.is_some_and(|epoch| member.epoch != epoch);
+    if is_revocation_over {
+        return None;
     }
+
+    Some(member)
 }

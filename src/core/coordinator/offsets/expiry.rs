@@ -39,10 +39,13 @@ impl GroupShard {
     /// Expires the offsets of a classic group, and the group itself if it is empty and has no
     /// offsets left.
     fn expire_classic_group(&self, group: &ClassicGroup, now: Now, records: &mut Vec<Record>) {
-        let is_subscribed = |topic: &str| group.is_subscribed_to(topic);
-        let unused_since_ms = |committed: &Committed| unused_since_ms(group, committed);
-        let all_expired =
-            self.expire_group_offsets(&group.id, is_subscribed, unused_since_ms, now, records);
+        let all_expired = self.expire_group_offsets(&group.id, records, |topic, committed| {
+            if group.is_subscribed_to(topic) {
+                return false;
+            }
+            let start_ms = classic_retention_start_ms(group, committed);
+            start_ms.is_some_and(|start_ms| self.is_expired(committed, start_ms, now))
+        });
 
         if all_expired && group.is_in(State::Empty) {
             let key = GroupKey {
@@ -61,14 +64,13 @@ impl GroupShard {
         now: Now,
         records: &mut Vec<Record>,
     ) {
-        let is_subscribed = |topic: &str| subscribed.contains(topic);
-        // The retention time starts with the last commit or when the last member left, whichever is
-        // later. Otherwise, a group that commits rarely could lose its offsets during a short
-        // restart.
-        let unused_since_ms =
-            |committed: &Committed| Some(committed.commit_timestamp_ms.max(group.empty_since_ms));
-        let all_expired =
-            self.expire_group_offsets(&group.id, is_subscribed, unused_since_ms, now, records);
+        let all_expired = self.expire_group_offsets(&group.id, records, |topic, committed| {
+            // The retention time starts with the last commit or when the last member left,
+            // whichever is later. Otherwise, a group that commits rarely could lose its offsets
+            // during a short restart.
+            let start_ms = committed.commit_timestamp_ms.max(group.empty_since_ms);
+            !subscribed.contains(topic) && self.is_expired(committed, start_ms, now)
+        });
 
         if all_expired && group.is_empty() {
             records.extend(group.tombstones(None));
@@ -77,13 +79,14 @@ impl GroupShard {
 
     /// Adds the tombstones of a group's expired offsets to `records`. Returns whether no offsets
     /// are left, including those of open transactions.
+    ///
+    /// `has_expired` receives the topic name and the offset, and applies the rule of the group
+    /// type.
     fn expire_group_offsets(
         &self,
         group: &str,
-        is_subscribed: impl Fn(&str) -> bool,
-        unused_since_ms: impl Fn(&Committed) -> Option<i64>,
-        now: Now,
         records: &mut Vec<Record>,
+        has_expired: impl Fn(&str, &Committed) -> bool,
     ) -> bool {
         let has_open_transactions = self.offsets.has_open_transactions(group);
         let Some(topics) = self.offsets.of_group(group) else {
@@ -93,13 +96,12 @@ impl GroupShard {
         let mut all_expired = true;
         for (topic, partitions) in topics {
             for (partition, committed) in partitions {
-                let is_kept = is_subscribed(topic)
-                    || !self.is_expired(unused_since_ms(committed), committed, now)
-                    || self.offsets.is_unstable(group, topic, *partition);
-                if is_kept {
-                    all_expired = false;
-                } else {
+                if has_expired(topic, committed)
+                    && !self.offsets.is_unstable(group, topic, *partition)
+                {
                     records.push(tombstone(group, topic, *partition));
+                } else {
+                    all_expired = false;
                 }
             }
         }
@@ -109,14 +111,10 @@ impl GroupShard {
 
     /// Returns whether an unused offset has expired. An expiration time in the commit takes
     /// precedence over the retention time.
-    fn is_expired(&self, unused_since_ms: Option<i64>, committed: &Committed, now: Now) -> bool {
-        let Some(unused_since_ms) = unused_since_ms else {
-            return false;
-        };
-
+    fn is_expired(&self, committed: &Committed, retention_start_ms: i64, now: Now) -> bool {
         match committed.expire_timestamp_ms {
             NO_EXPIRE_TIMESTAMP => {
-                let unused_ms = now.wall_ms.saturating_sub(unused_since_ms);
+                let unused_ms = now.wall_ms.saturating_sub(retention_start_ms);
                 unused_ms >= self.config.offsets_retention_ms
             }
             expire_timestamp_ms => now.wall_ms >= expire_timestamp_ms,
@@ -125,7 +123,7 @@ impl GroupShard {
 }
 
 /// Returns the time since which an offset is unused, or `None` while the group may still use it.
-fn unused_since_ms(group: &ClassicGroup, committed: &Committed) -> Option<i64> {
+fn classic_retention_start_ms(group: &ClassicGroup, committed: &Committed) -> Option<i64> {
     // A simple group has no members, so only its commits show that it is still in use.
     let is_simple_group = group.protocol_type.is_none();
     if is_simple_group {
@@ -136,9 +134,10 @@ fn unused_since_ms(group: &ClassicGroup, committed: &Committed) -> Option<i64> {
         // An empty group can still receive commits, from an administrator or from a consumer that
         // assigns its partitions itself. The retention time therefore starts with the last commit
         // if it is newer than the state change.
-        State::Empty => group
-            .state_since_ms()
-            .max(Some(committed.commit_timestamp_ms)),
+        State::Empty => match group.state_since_ms() {
+            Some(empty_since_ms) => Some(empty_since_ms.max(committed.commit_timestamp_ms)),
+            None => Some(committed.commit_timestamp_ms),
+        },
 
         // The members' subscriptions are known, and the caller keeps the offsets of subscribed
         // topics. This topic is therefore unused.

@@ -30,8 +30,8 @@ use store::{Committed, NO_EXPIRE_TIMESTAMP, Partitions, Topics, Unstable, tombst
 
 pub(crate) use store::OffsetStore;
 
-/// Maximum size of an offset commit. Its records must also fit into one batch of
-/// `__consumer_offsets`, which is limited to 1 MB by default.
+/// Limits the memory for the records of one commit, before they are built. The maximum batch size
+/// of `__consumer_offsets`, which is much lower by default, only applies when they are appended.
 const COMMIT_BYTES_MAX: usize = 32 << 20;
 
 /// Retention time of a commit that does not override `offsets.retention.minutes`.
@@ -56,7 +56,9 @@ impl GroupShard {
         let group: Arc<str> = request.group_id.as_str().into();
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
-        for topic in std::mem::take(&mut request.topics) {
+        // The topics are moved out of the request, so that the response can reuse their names.
+        let topics = std::mem::take(&mut request.topics);
+        for topic in topics {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let error = match self.commit_record(&request, &group, &topic, partition, now) {
@@ -76,7 +78,8 @@ impl GroupShard {
             });
         }
 
-        // As in Kafka, the group exists even if all its offsets were rejected.
+        // The replay of an offset record creates a missing group. As in Kafka, the group must also
+        // exist if all offsets were rejected, in which case there is no record to replay.
         let has_partitions = results.iter().any(|topic| !topic.partitions.is_empty());
         if records.is_empty() && has_partitions {
             self.create_simple_group(&request.group_id, now);
@@ -122,11 +125,12 @@ impl GroupShard {
         request: &CommitOffsets,
         now: Now,
     ) -> Option<Result<(), ErrorCode>> {
-        let mut result = Ok(());
+        // This step only extends the member's session, so its outcome has no records or responses.
+        let mut result = None;
         self.with_group(&request.group_id, now, |transition| {
-            result = transition.accept_commit(request);
-        })?;
-        Some(result)
+            result = Some(transition.accept_commit(request));
+        });
+        result
     }
 
     /// Checks a commit to a consumer group. The whole request fails if the member may no longer
@@ -271,16 +275,12 @@ impl GroupShard {
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic, partitions) in request.topics {
-            let error = if is_subscribed(&topic) {
-                ErrorCode::GroupSubscribedToTopic
+            let mut error = ErrorCode::None;
+            if is_subscribed(&topic) {
+                error = ErrorCode::GroupSubscribedToTopic;
             } else {
-                for &partition in &partitions {
-                    if self.offsets.is_committed_or_pending(id, &topic, partition) {
-                        records.push(tombstone(id, &topic, partition));
-                    }
-                }
-                ErrorCode::None
-            };
+                records.extend(self.offset_tombstones(id, &topic, &partitions));
+            }
 
             let partitions = partitions
                 .into_iter()
@@ -294,6 +294,20 @@ impl GroupShard {
         }
 
         Outcome::write(records, token, Response::Offsets(results))
+    }
+
+    /// Returns a tombstone for each of these partitions that has an offset.
+    fn offset_tombstones(&self, group: &str, topic: &str, partitions: &[i32]) -> Vec<Record> {
+        let mut tombstones = Vec::new();
+        for &partition in partitions {
+            if self
+                .offsets
+                .is_committed_or_pending(group, topic, partition)
+            {
+                tombstones.push(tombstone(group, topic, partition));
+            }
+        }
+        tombstones
     }
 
     /// Returns the topics that the consumer or streams group with this id subscribes to.

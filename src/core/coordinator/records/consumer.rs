@@ -55,8 +55,10 @@ record_schema! {
         subscribed_topic_regex: Option<String>;
         rebalance_timeout_ms: i32 = -1;
         server_assignor: Option<String>;
-        /// Set for members that use the classic protocol. The schema declares null as the default,
-        /// but Kafka writes null explicitly.
+        /// Set for members that use the classic protocol, and null for all others.
+        ///
+        /// Kafka writes this field even if it is null. A tagged field is only written if it differs
+        /// from its default, so the default here must not be null.
         classic_member_metadata: Option<ClassicMemberMetadata> =
             Some(ClassicMemberMetadata::default()), tag 0;
     }

@@ -1,9 +1,13 @@
 //! Script commands for classic members:
 //!
-//! - `join a ...` joins with metadata of the consumer protocol: `topics=t,u`, `owns=t.0.1+u.0`,
-//!   `rack=r`, in version `sub=`. `metadata=text` sends other metadata.
-//! - `sync a assign=a:t.0.1+u.0,b:text` assigns partitions to `a`, and an assignment that cannot be
-//!   parsed to `b`. `!` after the partitions adds data of a custom assignor.
+//! - `join a` sends JoinGroup for client `a`, with a subscription of the consumer protocol.
+//!   `topics=t,u`, `owns=PARTITIONS` and `rack=r` set its fields, and `sub=2` sets its version.
+//!   `metadata=text` sends that text instead of a subscription.
+//! - `sync a assign=a:PARTITIONS,b:PARTITIONS` sends SyncGroup with an assignment per member. A
+//!   trailing `!` adds the user data of a custom assignor. Any text without a dot is sent as it is,
+//!   and stands for an assignment that cannot be parsed.
+//!
+//! `PARTITIONS` has the form `t.0.1+u.0`: partitions 0 and 1 of topic `t`, and partition 0 of `u`.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_base::Uuid;
@@ -20,7 +24,7 @@ impl ScriptedCoordinator {
         let version = args.number("v", 9);
         self.fresh_ids += 1;
 
-        let metadata = subscription(args);
+        let metadata = encode_subscription(args);
         let protocols = if args.get("protocols").is_some() {
             args.list("protocols")
         } else {
@@ -59,22 +63,23 @@ impl ScriptedCoordinator {
             assignments: args
                 .list("assign")
                 .into_iter()
-                .map(|pair| self.assignment(pair))
+                .map(|pair| self.member_assignment(pair))
                 .collect(),
         }
     }
 
-    fn assignment(&self, pair: &str) -> (String, Bytes) {
+    /// Parses `name:assignment`, and returns the member id and the encoded assignment.
+    fn member_assignment(&self, pair: &str) -> (String, Bytes) {
         let (name, value) = pair.split_once(':').expect("member:assignment");
         let id = self
             .clients
             .get(name)
             .map_or_else(|| print::long_id(name), |client| client.member_id.clone());
-        (id, assigned(value))
+        (id, encode_assignment(value))
     }
 }
 
-fn subscription(args: &Args<'_>) -> Bytes {
+fn encode_subscription(args: &Args<'_>) -> Bytes {
     if let Some(text) = args.get("metadata") {
         return Bytes::copy_from_slice(text.as_bytes());
     }
@@ -85,31 +90,33 @@ fn subscription(args: &Args<'_>) -> Bytes {
             .filter(|topic| !topic.is_empty())
             .map(str::to_owned)
             .collect(),
-        owned_partitions: partitions(args.get("owns").unwrap_or_default()),
+        owned_partitions: parse_partitions(args.get("owns").unwrap_or_default()),
         rack_id: args.get("rack").map(str::to_owned),
         ..Subscription::default()
     };
-    versioned(&subscription, args.number("sub", 1))
+    encode_with_version(&subscription, args.number("sub", 1))
 }
 
-fn assigned(text: &str) -> Bytes {
+fn encode_assignment(text: &str) -> Bytes {
     let (text, is_custom) = match text.strip_suffix('!') {
         Some(text) => (text, true),
         None => (text, false),
     };
 
-    if !text.contains('.') {
+    let lists_partitions = text.contains('.');
+    if !lists_partitions {
         return Bytes::copy_from_slice(text.as_bytes());
     }
 
     let assignment = Assignment {
-        assigned_partitions: partitions(text),
+        assigned_partitions: parse_partitions(text),
         user_data: is_custom.then(|| Bytes::from_static(b"custom")),
     };
-    versioned(&assignment, 1)
+    encode_with_version(&assignment, 1)
 }
 
-fn partitions(text: &str) -> Vec<TopicPartitions> {
+/// Parses partitions such as `t.0.1+u.0`, or `-` for none.
+fn parse_partitions(text: &str) -> Vec<TopicPartitions> {
     let topic = |text: &str| {
         let mut parts = text.split('.');
         TopicPartitions {
@@ -123,7 +130,7 @@ fn partitions(text: &str) -> Vec<TopicPartitions> {
         .collect()
 }
 
-fn versioned(message: &impl Schema, version: i16) -> Bytes {
+fn encode_with_version(message: &impl Schema, version: i16) -> Bytes {
     let mut writer = Writer::new();
     message.encode(&mut writer, version).expect("encodes");
 

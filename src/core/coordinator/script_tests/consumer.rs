@@ -4,7 +4,8 @@
 //!   is its position in the line, unless `#n` after the name sets another one.
 //! - `beat a ...` sends a heartbeat of member `a`. `epoch=` defaults to the epoch in the previous
 //!   response. `owns=` lists the owned partitions: `-` for none, `1:0/1:1` for two partitions of
-//!   topic 1. Without it, the field is null.
+//!   topic 1. Without it, the field is null. `sees=t,u` limits the topics that the member is
+//!   authorized to describe.
 //! - `resolve` resolves the regular expressions that are due, as the runtime does.
 //! - `known-regex x` writes the record of an expression to the log, even if it is invalid.
 //! - `enter a` joins with epoch 0 and all required fields. `full a` sends a heartbeat with all
@@ -22,6 +23,7 @@ use crate::modern_group::assignment::Partitions;
 use crate::modern_group::topics::Topic;
 use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey};
 
+/// Applies the settings of a script line for consumer, streams and share groups.
 pub fn config(config: &ManagedConfig, args: &Args<'_>) -> ManagedConfig {
     let ManagedConfig {
         consumer,
@@ -41,6 +43,7 @@ pub fn config(config: &ManagedConfig, args: &Args<'_>) -> ManagedConfig {
 }
 
 impl ScriptedCoordinator {
+    /// Builds a command for a consumer group. Passes any other verb on to `streams_command`.
     pub(super) fn consumer_command(&mut self, args: &Args<'_>) -> Command {
         match args.verb {
             "topics" => self.set_topics(args),
@@ -49,7 +52,7 @@ impl ScriptedCoordinator {
                 Command::ConsumerHeartbeat(ConsumerHeartbeat {
                     member_epoch: 0,
                     rebalance_timeout_ms: args.number("rebalance", 60_000),
-                    topic_names: Some(names(args, default_topics)),
+                    topic_names: Some(topic_names(args, default_topics)),
                     topic_regex: Some(args.text("regex", "")),
                     owned: Some(Partitions::new()),
                     ..self.beat(args)
@@ -57,7 +60,7 @@ impl ScriptedCoordinator {
             }
             "full" => Command::ConsumerHeartbeat(ConsumerHeartbeat {
                 rebalance_timeout_ms: args.number("rebalance", 60_000),
-                topic_names: Some(self::names(args, "t")),
+                topic_names: Some(topic_names(args, "t")),
                 ..self.beat(args)
             }),
             "beat" => Command::ConsumerHeartbeat(self.beat(args)),
@@ -79,7 +82,7 @@ impl ScriptedCoordinator {
             .names
             .iter()
             .enumerate()
-            .map(|(index, text)| topic(index, text));
+            .map(|(index, text)| parse_topic(index, text));
         let previous_ids: Vec<Uuid> = self
             .topics
             .names()
@@ -105,19 +108,11 @@ impl ScriptedCoordinator {
             client_id: args.name().to_owned(),
             client_host: "/127.0.0.1".to_owned(),
             rebalance_timeout_ms: args.number("rebalance", -1),
-            topic_names: args.get("topics").map(|_| names(args, "")),
+            topic_names: args.get("topics").map(|_| topic_names(args, "")),
             topic_regex: args.get("regex").map(str::to_owned),
             server_assignor: args.get("assignor").map(str::to_owned),
             owned: args.get("owns").map(owned),
-            visible_topics: match args.get("sees") {
-                None => VisibleTopics::default(),
-                Some(topics) => {
-                    let topics = topics.to_owned();
-                    VisibleTopics::filtered(move |topic| {
-                        topics.split(',').any(|visible| visible == topic)
-                    })
-                }
-            },
+            visible_topics: args.get("sees").map(visible_topics).unwrap_or_default(),
         }
     }
 
@@ -128,7 +123,14 @@ impl ScriptedCoordinator {
     }
 }
 
-fn names(args: &Args<'_>, default: &str) -> Vec<String> {
+/// Parses the comma-separated topics that a member is authorized to describe.
+fn visible_topics(list: &str) -> VisibleTopics {
+    let list = list.to_owned();
+    VisibleTopics::filtered(move |topic| list.split(',').any(|visible| visible == topic))
+}
+
+/// Returns the names in `topics=`, or those in `default` if the line has no such argument.
+fn topic_names(args: &Args<'_>, default: &str) -> Vec<String> {
     let names = args.get("topics").unwrap_or(default).split(',');
     names
         .filter(|name| !name.is_empty())
@@ -163,7 +165,7 @@ pub fn owned(text: &str) -> Partitions {
 }
 
 /// Parses a topic of the form `name#id:partitions/rack+rack`. The id and the racks are optional.
-fn topic(index: usize, text: &str) -> Topic {
+fn parse_topic(index: usize, text: &str) -> Topic {
     let (text, racks) = text.split_once('/').unwrap_or((text, ""));
     let (name, partitions) = text.split_once(':').expect("name:partitions");
     let (name, id) = match name.split_once('#') {

@@ -1,5 +1,15 @@
 //! Test environment for scripts: a machine, its log, and clients that remember their member ids and
 //! generations. It replaces the coordinator loop and executes one command at a time.
+//!
+//! Most script lines are requests of a client, which `command` builds. The following lines control
+//! or inspect the environment instead:
+//!
+//! - `config key=value` changes settings, and `wait 100` advances the time by 100 ms.
+//! - `append commits|holds|fails|overflows` sets the result of later writes. `release` commits the
+//!   writes that were held.
+//! - `unload` ends the coordinator's term. `restart` also loads a new coordinator from the log.
+//! - `txn` writes an offset in a transaction, and `marker commit|abort` ends the transaction.
+//! - `state`, `group` and `streams-group` print a classic, a consumer and a streams group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,13 +18,14 @@ use ottla_base::{ErrorCode, Uuid};
 
 use super::Stage;
 use super::args::Args;
-use super::{consumer, goes_off, later, print};
+use super::{advance_to_next_timer, consumer, later, print};
 use crate::command::*;
 use crate::config::GroupConfig;
 use crate::consumer::MigrationPolicy;
 use crate::consumer::regex::RegexResolution;
 use crate::modern_group::topics::Topics;
 use crate::records::{Encoded, Record};
+use crate::transaction::state::NO_PRODUCER_ID;
 use crate::{AfterCommit, GroupShard, Machine, Now, Outcome, Token};
 
 pub struct ScriptedCoordinator {
@@ -28,14 +39,17 @@ pub struct ScriptedCoordinator {
     pub(super) topics: Arc<Topics>,
     /// Names of the clients that wait for a response.
     waiting: BTreeMap<Token, String>,
-    tokens: u64,
+    last_token: u64,
+    /// Number of JoinGroup requests so far, from which new member ids are derived.
     pub(super) fresh_ids: u128,
 
-    append: Append,
+    append_mode: AppendMode,
+    /// Writes that wait for `release`.
     held: Vec<UncommittedWrite>,
+    /// Regular expressions that the shard has passed to the simulated worker.
     resolutions: Vec<RegexResolution>,
     /// Results of the current script line.
-    happened: Vec<String>,
+    results: Vec<String>,
 }
 
 /// Token of the simulated regex worker. Its responses are not part of the script results.
@@ -50,10 +64,8 @@ struct UncommittedWrite {
 }
 
 enum Logged {
-    /// Producer id, or -1 outside a transaction, and the record.
-    Record(i64, Encoded),
-    /// Producer id, and whether the transaction was committed.
-    Marker(i64, bool),
+    Record { producer_id: i64, encoded: Encoded },
+    Marker { producer_id: i64, committed: bool },
 }
 
 #[derive(Default, Clone)]
@@ -62,7 +74,7 @@ pub(super) struct Client {
     pub generation: i32,
 }
 
-enum Append {
+enum AppendMode {
     Commits,
     Fails(ErrorCode),
     /// Appends succeed, but are not committed before `release`.
@@ -83,12 +95,12 @@ impl Stage for ScriptedCoordinator {
             clients: BTreeMap::new(),
             topics: Arc::default(),
             waiting: BTreeMap::new(),
-            tokens: 0,
+            last_token: 0,
             fresh_ids: 0,
-            append: Append::Commits,
+            append_mode: AppendMode::Commits,
             held: Vec::new(),
             resolutions: Vec::new(),
-            happened: Vec::new(),
+            results: Vec::new(),
         }
     }
 
@@ -104,37 +116,37 @@ impl Stage for ScriptedCoordinator {
                 let responses = self.shard.unloaded();
                 self.respond(responses);
             }
-            "append" => self.append = append_mode(args.name()),
+            "append" => self.append_mode = parse_append_mode(args.name()),
             "release" => self.release(),
-            "resolve" => self.resolve(args.name() != "late"),
-            "group" => self
-                .happened
-                .push(print::consumer::state(&self.shard, group_id)),
-            "streams-group" => self
-                .happened
-                .push(print::streams::state(&self.shard, group_id)),
-            "state" => self.happened.push(print::state(&self.shard, group_id)),
-            "txn" => self.commit_in_transaction(&args),
+            "resolve" => self.resolve(&args),
             "known-regex" => {
                 let record = consumer::known_regex(group_id, args.name());
-                self.append_record(-1, record);
+                self.log_and_replay(NO_PRODUCER_ID, record);
             }
-            "marker" => {
-                let producer = args.number("pid", 1);
-                let committed = args.name() == "commit";
-                self.log.push(Logged::Marker(producer, committed));
-                self.shard.end_transaction(producer, committed);
+
+            "txn" => self.write_transactional_offsets(&args),
+            "marker" => self.write_marker(&args),
+
+            "state" => self.results.push(print::state(&self.shard, group_id)),
+            "group" => {
+                let state = print::consumer::state(&self.shard, group_id);
+                self.results.push(state);
             }
+            "streams-group" => {
+                let state = print::streams::state(&self.shard, group_id);
+                self.results.push(state);
+            }
+
             _ => {
                 let command = self.command(&args);
-                let token = self.token(args.name());
+                let token = self.register_request(args.name());
                 let outcome = self.shard.handle(command, token, self.now);
-                self.settle(outcome);
+                self.apply_outcome(outcome);
             }
         }
 
         self.run_ready();
-        std::mem::take(&mut self.happened)
+        std::mem::take(&mut self.results)
     }
 }
 
@@ -144,7 +156,7 @@ impl ScriptedCoordinator {
     fn run_ready(&mut self) {
         while !self.shard.ready.is_empty() {
             if let Some(outcome) = self.shard.expire(self.now) {
-                self.settle(outcome);
+                self.apply_outcome(outcome);
             }
         }
     }
@@ -175,6 +187,8 @@ impl ScriptedCoordinator {
         self.shard.config = Arc::new(self.config.clone());
     }
 
+    /// Builds a command for a classic group or for offsets. Passes any other verb on to
+    /// `consumer_command`.
     fn command(&mut self, args: &Args<'_>) -> Command {
         let group_id = args.text("group", "g");
         let instance = args.get("instance").map(str::to_owned);
@@ -189,7 +203,7 @@ impl ScriptedCoordinator {
             }),
             "leave" => Command::Leave(LeaveGroup {
                 group_id,
-                members: self.leaving(args, instance),
+                members: self.leaving_members(args),
             }),
             "describe" => {
                 Command::Describe(args.names.iter().map(|name| (*name).to_owned()).collect())
@@ -201,29 +215,9 @@ impl ScriptedCoordinator {
             "delete" => {
                 Command::DeleteGroups(args.names.iter().map(|name| (*name).to_owned()).collect())
             }
-            "commit" => Command::CommitOffsets(self.commit(args)),
-            "fetch" => Command::FetchOffsets(FetchOffsets {
-                group_id,
-                topics: args.get("topics").map(|_| {
-                    let topics = args.list("topics").into_iter().map(|name| FetchTopic {
-                        topic_id: topic_id(args),
-                        name: name.to_owned(),
-                        partitions: vec![args.number("partition", 0)],
-                    });
-                    topics.collect()
-                }),
-                require_stable: args.names.contains(&"stable"),
-                member_id: args.get("member").map(str::to_owned),
-                member_epoch: args.number("epoch", -1),
-            }),
-            "delete-offsets" => Command::DeleteOffsets(DeleteOffsets {
-                group_id,
-                topics: args
-                    .list("topics")
-                    .into_iter()
-                    .map(|name| (name.to_owned(), vec![0]))
-                    .collect(),
-            }),
+            "commit" => Command::CommitOffsets(self.offset_commit(args)),
+            "fetch" => Command::FetchOffsets(offset_fetch(args)),
+            "delete-offsets" => Command::DeleteOffsets(offset_delete(args)),
             "topic-deleted" => {
                 Command::TopicsDeleted(vec![(topic_id(args), args.name().to_owned())])
             }
@@ -232,7 +226,7 @@ impl ScriptedCoordinator {
         }
     }
 
-    fn commit(&self, args: &Args<'_>) -> CommitOffsets {
+    fn offset_commit(&self, args: &Args<'_>) -> CommitOffsets {
         let partition = CommitPartition {
             partition: args.number("partition", 0),
             offset: args.number("offset", 0),
@@ -245,6 +239,7 @@ impl ScriptedCoordinator {
             partitions: vec![partition],
         };
 
+        // A line without a client name is the commit of an administrator.
         let is_member = !args.name().is_empty();
         CommitOffsets {
             group_id: args.text("group", "g"),
@@ -266,25 +261,46 @@ impl ScriptedCoordinator {
         }
     }
 
-    fn commit_in_transaction(&mut self, args: &Args<'_>) {
-        let commit = self.commit(args);
+    /// Writes the records of an offset commit under a producer id, which makes them part of that
+    /// producer's transaction. The response is discarded.
+    fn write_transactional_offsets(&mut self, args: &Args<'_>) {
+        let request = self.offset_commit(args);
         let producer_id = args.number("pid", 1);
-        let append = self.shard.commit_offsets(commit, Token(0), self.now);
-        for record in append.records {
-            self.append_record(producer_id, record);
+        let unused_token = Token(0);
+
+        let outcome = self.shard.commit_offsets(request, unused_token, self.now);
+        for record in outcome.records {
+            self.log_and_replay(producer_id, record);
         }
     }
 
-    fn leaving(&self, args: &Args<'_>, instance: Option<String>) -> Vec<LeavingMember> {
-        let named = |name: &&str| LeavingMember {
-            member_id: match args.get("member") {
+    /// Writes the marker that commits or aborts a transaction.
+    fn write_marker(&mut self, args: &Args<'_>) {
+        let producer_id = args.number("pid", 1);
+        let committed = args.name() == "commit";
+
+        self.log.push(Logged::Marker {
+            producer_id,
+            committed,
+        });
+        self.shard.end_transaction(producer_id, committed);
+    }
+
+    /// Returns one member for each client name of the line. `member=` overrides their member ids.
+    fn leaving_members(&self, args: &Args<'_>) -> Vec<LeavingMember> {
+        let mut members = Vec::new();
+        for name in &args.names {
+            let member_id = match args.get("member") {
                 Some(_) => self.member_id(args),
                 None => self.last_member_id(name),
-            },
-            group_instance_id: instance.clone(),
-            reason: None,
-        };
-        args.names.iter().map(named).collect()
+            };
+            members.push(LeavingMember {
+                member_id,
+                group_instance_id: args.get("instance").map(str::to_owned),
+                reason: None,
+            });
+        }
+        members
     }
 
     /// Returns the member id: none for `member=-`, otherwise the given value, or the id from the
@@ -310,15 +326,15 @@ impl ScriptedCoordinator {
         args.number("gen", client.map_or(-1, |client| client.generation))
     }
 
-    fn token(&mut self, name: &str) -> Token {
-        self.tokens += 1;
-        self.waiting.insert(Token(self.tokens), name.to_owned());
-        Token(self.tokens)
+    fn register_request(&mut self, name: &str) -> Token {
+        self.last_token += 1;
+        self.waiting.insert(Token(self.last_token), name.to_owned());
+        Token(self.last_token)
     }
 
     /// Sends the immediate responses of an outcome, and appends its records in the current
-    /// [`Append`] mode.
-    fn settle(&mut self, outcome: Outcome<GroupShard>) {
+    /// [`AppendMode`].
+    fn apply_outcome(&mut self, outcome: Outcome<GroupShard>) {
         self.respond(outcome.responses);
         if outcome.records.is_empty() {
             return;
@@ -329,10 +345,10 @@ impl ScriptedCoordinator {
             delayed_responses: outcome.delayed_responses,
             then: outcome.then,
         };
-        match self.append {
-            Append::Commits => self.commit_write(write),
-            Append::Holds => self.held.push(write),
-            Append::Fails(error) => {
+        match self.append_mode {
+            AppendMode::Commits => self.commit_write(write),
+            AppendMode::Holds => self.held.push(write),
+            AppendMode::Fails(error) => {
                 let failed = write
                     .delayed_responses
                     .into_iter()
@@ -344,17 +360,20 @@ impl ScriptedCoordinator {
         }
     }
 
+    /// Adds the records to the log, runs the action that follows the commit, and sends the delayed
+    /// responses.
     fn commit_write(&mut self, write: UncommittedWrite) {
         for record in write.records {
-            self.happened.push(print::record(&record));
+            self.results.push(print::record(&record));
             match write.then {
-                AfterCommit::Replay => self.append_record(-1, record),
-                _ => self
-                    .log
-                    .push(Logged::Record(-1, record.encode().expect("encodes"))),
+                AfterCommit::Replay => self.log_and_replay(NO_PRODUCER_ID, record),
+                AfterCommit::Nothing | AfterCommit::Resume(_) => {
+                    self.log_record(NO_PRODUCER_ID, &record)
+                }
             }
         }
 
+        // The group coordinator ignores the offset of the write.
         self.resume(write.then, Ok(0));
         self.respond(write.delayed_responses);
     }
@@ -362,19 +381,26 @@ impl ScriptedCoordinator {
     fn resume(&mut self, then: AfterCommit<GroupShard>, appended: Result<i64, ErrorCode>) {
         if let AfterCommit::Resume(resume) = then {
             let outcome = self.shard.resume(resume, appended, self.now);
-            self.settle(outcome);
+            self.apply_outcome(outcome);
         }
     }
 
-    fn append_record(&mut self, producer_id: i64, record: Record) {
+    fn log_and_replay(&mut self, producer_id: i64, record: Record) {
         let offset = self.log.len() as i64;
-        let encoded = record.encode().expect("encodes");
-        self.log.push(Logged::Record(producer_id, encoded));
+        self.log_record(producer_id, &record);
         self.shard.replay(offset, producer_id, record, self.now);
     }
 
+    fn log_record(&mut self, producer_id: i64, record: &Record) {
+        let encoded = record.encode().expect("encodes");
+        self.log.push(Logged::Record {
+            producer_id,
+            encoded,
+        });
+    }
+
     fn release(&mut self) {
-        self.append = Append::Commits;
+        self.append_mode = AppendMode::Commits;
         for write in std::mem::take(&mut self.held) {
             self.commit_write(write);
         }
@@ -383,9 +409,9 @@ impl ScriptedCoordinator {
     /// Advances the time, one timer at a time.
     fn wait(&mut self, by_ms: i64) {
         let until = later(self.now, by_ms);
-        while goes_off(&self.shard, &mut self.now, until) {
+        while advance_to_next_timer(&self.shard, &mut self.now, until) {
             if let Some(outcome) = self.shard.expire(self.now) {
-                self.settle(outcome);
+                self.apply_outcome(outcome);
             }
         }
         self.now = until;
@@ -404,33 +430,39 @@ impl ScriptedCoordinator {
         self.shard.topics = self.topics.clone();
         for (offset, logged) in self.log.iter().enumerate() {
             match logged {
-                Logged::Record(producer_id, encoded) => {
+                Logged::Record {
+                    producer_id,
+                    encoded,
+                } => {
                     let record = GroupShard::decode(&encoded.key, encoded.value.as_deref())
                         .expect("decodes");
                     self.shard
                         .replay(offset as i64, *producer_id, record, self.now);
                 }
-                Logged::Marker(producer_id, committed) => {
-                    self.shard.end_transaction(*producer_id, *committed)
-                }
+                Logged::Marker {
+                    producer_id,
+                    committed,
+                } => self.shard.end_transaction(*producer_id, *committed),
             }
         }
 
         let outcome = self.shard.loaded(self.now);
-        self.settle(outcome);
+        self.apply_outcome(outcome);
     }
 
     /// Resolves the expressions that are due. With `resolve late`, matching exceeds its time limit.
-    fn resolve(&mut self, has_time: bool) {
+    fn resolve(&mut self, args: &Args<'_>) {
+        let has_time = args.name() != "late";
+
         let outcome = self
             .shard
             .handle(Command::NextResolutions, RESOLVER, self.now);
-        self.settle(outcome);
+        self.apply_outcome(outcome);
 
         for resolution in std::mem::take(&mut self.resolutions) {
             let resolved = Command::RegexesResolved(resolution.run(|| has_time));
             let outcome = self.shard.handle(resolved, RESOLVER, self.now);
-            self.settle(outcome);
+            self.apply_outcome(outcome);
         }
     }
 
@@ -447,21 +479,21 @@ impl ScriptedCoordinator {
                 .waiting
                 .remove(&token)
                 .expect("each request has one response");
-            self.learn(&name, &response);
+            self.update_client(&name, &response);
 
             let name = if name.is_empty() {
                 "-".to_owned()
             } else {
                 name
             };
-            self.happened
+            self.results
                 .push(format!("{name}: {}", print::response(&response)));
         }
     }
 
     /// Remembers the member id and the generation or epoch of a response for the client's next
     /// request.
-    fn learn(&mut self, name: &str, response: &Response) {
+    fn update_client(&mut self, name: &str, response: &Response) {
         match response {
             Response::ConsumerHeartbeat(Ok(response)) => self.learn_epoch(name, response),
             Response::StreamsHeartbeat(Ok(response)) => {
@@ -489,13 +521,41 @@ impl ScriptedCoordinator {
     }
 }
 
-fn append_mode(name: &str) -> Append {
+/// Builds OffsetFetch for one partition of each topic in `topics=`, or else for all offsets.
+fn offset_fetch(args: &Args<'_>) -> FetchOffsets {
+    let fetch_topic = |name: &str| FetchTopic {
+        topic_id: topic_id(args),
+        name: name.to_owned(),
+        partitions: vec![args.number("partition", 0)],
+    };
+    let has_topics = args.get("topics").is_some();
+    let topics = args.list("topics").into_iter().map(fetch_topic).collect();
+
+    FetchOffsets {
+        group_id: args.text("group", "g"),
+        topics: has_topics.then_some(topics),
+        require_stable: args.names.contains(&"stable"),
+        member_id: args.get("member").map(str::to_owned),
+        member_epoch: args.number("epoch", -1),
+    }
+}
+
+/// Builds OffsetDelete for partition 0 of each topic in `topics=`.
+fn offset_delete(args: &Args<'_>) -> DeleteOffsets {
+    let names = args.list("topics").into_iter();
+    DeleteOffsets {
+        group_id: args.text("group", "g"),
+        topics: names.map(|name| (name.to_owned(), vec![0])).collect(),
+    }
+}
+
+fn parse_append_mode(name: &str) -> AppendMode {
     match name {
-        "commits" => Append::Commits,
-        "holds" => Append::Holds,
+        "commits" => AppendMode::Commits,
+        "holds" => AppendMode::Holds,
         // Error of the coordinator loop for records that do not fit into a batch.
-        "overflows" => Append::Fails(ErrorCode::UnknownServerError),
-        "fails" => Append::Fails(ErrorCode::CoordinatorNotAvailable),
+        "overflows" => AppendMode::Fails(ErrorCode::UnknownServerError),
+        "fails" => AppendMode::Fails(ErrorCode::CoordinatorNotAvailable),
         other => panic!("append {other}"),
     }
 }

@@ -1,9 +1,12 @@
 //! Script commands for share groups:
 //!
 //! - `share a topics=t` joins: epoch 0. `share-beat a ...` sends any other heartbeat.
-//! - `states` shows which partitions have a state. `made 1:0/1:1` and `not-made 1:0` report the
-//!   result of requested initializations. `alter t:0=5`, `forget t`, `forget-group` and
-//!   `forgotten 1` are administrator actions.
+//! - `states` shows the partitions for which the share coordinator stores a state.
+//! - `made 1:0/1:1` reports that the states of partitions 0 and 1 of topic 1 are initialized.
+//!   `not-made 1:0` reports that the initialization failed.
+//! - `alter t partition=0 offset=5` changes a start offset.
+//! - `forget t` starts to delete the states of a topic, and `forget-group` those of the group.
+//! - `forgotten 1` reports that the states of topic 1 are deleted.
 
 use std::collections::BTreeSet;
 
@@ -25,31 +28,16 @@ pub fn config(config: ShareGroupConfig, args: &Args<'_>) -> ShareGroupConfig {
 }
 
 impl ScriptedCoordinator {
+    /// Builds a command for a share group. Panics if the verb is unknown.
     pub(super) fn share_command(&self, args: &Args<'_>) -> Command {
-        let names = || args.names.iter().map(|name| (*name).to_owned());
-        let step = match args.verb {
-            "share" | "share-beat" => return Command::ShareHeartbeat(self.share_beat(args)),
-            "describe-share" => return Command::DescribeShareGroups(names().collect()),
-            "states" => ShareStatesStep::List,
-            "made" => ShareStatesStep::Initialized(owned(args.name())),
-            "not-made" => ShareStatesStep::NotInitialized(owned(args.name())),
-            "alter" => ShareStatesStep::Alter(vec![AlterTopic {
-                name: args.name().to_owned(),
-                partitions: vec![(args.number("partition", 0), args.number("offset", 0))],
-            }]),
-            "forget" => ShareStatesStep::BeginDeletion(names().collect()),
-            "forget-group" => ShareStatesStep::BeginGroupDeletion,
-            "forgotten" => {
-                let id = |name: &&str| Uuid::from_u128(name.parse().expect("a number"));
-                ShareStatesStep::Deleted(args.names.iter().map(id).collect::<BTreeSet<_>>())
-            }
-            verb => panic!("no such command: {verb}"),
-        };
-
-        Command::ShareStates(ShareStates {
-            group_id: args.text("group", "g"),
-            step,
-        })
+        match args.verb {
+            "share" | "share-beat" => Command::ShareHeartbeat(self.share_beat(args)),
+            "describe-share" => Command::DescribeShareGroups(owned_names(args)),
+            _ => Command::ShareStates(ShareStates {
+                group_id: args.text("group", "g"),
+                step: states_step(args),
+            }),
+        }
     }
 
     fn share_beat(&self, args: &Args<'_>) -> ShareHeartbeat {
@@ -72,4 +60,27 @@ impl ScriptedCoordinator {
         assert_eq!(beat.validate(), Ok(()));
         beat
     }
+}
+
+fn states_step(args: &Args<'_>) -> ShareStatesStep {
+    match args.verb {
+        "states" => ShareStatesStep::List,
+        "made" => ShareStatesStep::Initialized(owned(args.name())),
+        "not-made" => ShareStatesStep::NotInitialized(owned(args.name())),
+        "alter" => ShareStatesStep::Alter(vec![AlterTopic {
+            name: args.name().to_owned(),
+            partitions: vec![(args.number("partition", 0), args.number("offset", 0))],
+        }]),
+        "forget" => ShareStatesStep::BeginDeletion(owned_names(args)),
+        "forget-group" => ShareStatesStep::BeginGroupDeletion,
+        "forgotten" => {
+            let id = |name: &&str| Uuid::from_u128(name.parse().expect("a number"));
+            ShareStatesStep::Deleted(args.names.iter().map(id).collect::<BTreeSet<_>>())
+        }
+        verb => panic!("no such command: {verb}"),
+    }
+}
+
+fn owned_names(args: &Args<'_>) -> Vec<String> {
+    args.names.iter().map(|name| (*name).to_owned()).collect()
 }

@@ -38,6 +38,7 @@ pub fn config(config: StreamsGroupConfig, args: &Args<'_>) -> StreamsGroupConfig
 }
 
 impl ScriptedCoordinator {
+    /// Builds a command for a streams group. Passes any other verb on to `share_command`.
     pub(super) fn streams_command(&self, args: &Args<'_>) -> Command {
         let beat = match args.verb {
             "stream" => StreamsHeartbeat {
@@ -93,30 +94,28 @@ impl ScriptedCoordinator {
     }
 }
 
+/// Parses tasks such as `0:0/1:1`, or `-` for none.
 fn tasks(text: Option<&str>) -> Tasks {
-    let pairs = text.unwrap_or("-").split('/').filter(|pair| *pair != "-");
-    let task = |pair: &str| {
-        let (subtopology, partition) = pair.split_once(':').expect("subtopology:partition");
-        TaskId {
-            subtopology: subtopology.into(),
-            partition: partition.parse().expect("a number"),
-        }
-    };
-    pairs.map(task).collect()
+    let items = text.unwrap_or("-").split('/').filter(|item| *item != "-");
+    items.map(task_id).collect()
 }
 
+fn task_id(text: &str) -> TaskId {
+    let (subtopology, partition) = text.split_once(':').expect("subtopology:partition");
+    TaskId {
+        subtopology: subtopology.into(),
+        partition: partition.parse().expect("a number"),
+    }
+}
+
+/// Parses task offsets such as `0:1@5/0:2@7`, or `-` for none.
 fn offsets(text: &str) -> Vec<(TaskId, i64)> {
-    let offset = |pair: &str| {
-        let (task, offset) = pair.split_once('@').expect("task@offset");
-        (
-            tasks(Some(task)).pop_first().expect("a task"),
-            offset.parse().expect("a number"),
-        )
-    };
-    text.split('/')
-        .filter(|pair| *pair != "-")
-        .map(offset)
-        .collect()
+    let mut offsets = Vec::new();
+    for item in text.split('/').filter(|item| *item != "-") {
+        let (task, offset) = item.split_once('@').expect("task@offset");
+        offsets.push((task_id(task), offset.parse().expect("a number")));
+    }
+    offsets
 }
 
 fn endpoint(text: &str) -> UserEndpoint {
@@ -137,58 +136,46 @@ fn endpoint(text: &str) -> UserEndpoint {
 /// - `through`: joins t and r; r is written from u.
 /// - `loop`: r is written only from r.
 fn topology(args: &Args<'_>) -> StreamsGroupTopologyValue {
-    let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-    let internal = |name: &str, partitions: i32| InternalTopic {
-        name: name.to_owned(),
-        partitions,
-        ..InternalTopic::default()
-    };
-    let reads = |id: &str, sources: &[&str]| Subtopology {
-        subtopology_id: id.to_owned(),
-        source_topics: names(sources),
-        ..Subtopology::default()
-    };
-    let repartitioned = vec![internal("r", args.number("r", 0))];
-    let together = |source_topics: &[i16], repartition_source_topics: &[i16]| CopartitionGroup {
-        source_topics: source_topics.to_vec(),
-        source_topic_regex: Vec::new(),
-        repartition_source_topics: repartition_source_topics.to_vec(),
-    };
-    let writes_r = |id: &str, source: &str| Subtopology {
-        repartition_sink_topics: names(&["r"]),
-        ..reads(id, &[source])
-    };
+    let changelog = internal_topic("c", 0);
+    let repartition = internal_topic("r", args.number("r", 0));
 
     let subtopologies = match args.get("app").unwrap_or("count") {
-        "map" => vec![reads("0", &["t"])],
+        "map" => vec![subtopology("0", &["t"])],
         "count" => vec![Subtopology {
-            state_changelog_topics: vec![internal("c", 0)],
-            ..reads("0", &["t"])
+            state_changelog_topics: vec![changelog],
+            ..subtopology("0", &["t"])
         }],
         "regroup" => vec![
-            writes_r("0", "t"),
+            repartitioning_subtopology("0", &["t"]),
             Subtopology {
-                state_changelog_topics: vec![internal("c", 0)],
-                repartition_source_topics: repartitioned,
-                ..reads("1", &[])
+                state_changelog_topics: vec![changelog],
+                repartition_source_topics: vec![repartition],
+                ..subtopology("1", &[])
             },
         ],
         "join" => vec![Subtopology {
-            copartition_groups: vec![together(&[0, 1], &[])],
-            ..reads("0", &["t", "u"])
+            // A copartition group identifies its topics by their indexes in the subtopology.
+            copartition_groups: vec![CopartitionGroup {
+                source_topics: vec![0, 1],
+                ..CopartitionGroup::default()
+            }],
+            ..subtopology("0", &["t", "u"])
         }],
         "through" => vec![
-            writes_r("0", "u"),
+            repartitioning_subtopology("0", &["u"]),
             Subtopology {
-                repartition_source_topics: repartitioned,
-                copartition_groups: vec![together(&[0], &[0])],
-                ..reads("1", &["t"])
+                repartition_source_topics: vec![repartition],
+                copartition_groups: vec![CopartitionGroup {
+                    source_topics: vec![0],
+                    repartition_source_topics: vec![0],
+                    ..CopartitionGroup::default()
+                }],
+                ..subtopology("1", &["t"])
             },
         ],
         "loop" => vec![Subtopology {
-            repartition_source_topics: repartitioned,
-            repartition_sink_topics: names(&["r"]),
-            ..reads("0", &[])
+            repartition_source_topics: vec![repartition],
+            ..repartitioning_subtopology("0", &[])
         }],
         other => panic!("no such topology: {other}"),
     };
@@ -196,5 +183,34 @@ fn topology(args: &Args<'_>) -> StreamsGroupTopologyValue {
     StreamsGroupTopologyValue {
         epoch: args.number("topology", 0),
         subtopologies,
+    }
+}
+
+/// Returns a subtopology that only reads the source topics.
+fn subtopology(id: &str, source_topics: &[&str]) -> Subtopology {
+    Subtopology {
+        subtopology_id: id.to_owned(),
+        source_topics: source_topics
+            .iter()
+            .map(|name| (*name).to_owned())
+            .collect(),
+        ..Subtopology::default()
+    }
+}
+
+/// Returns a subtopology that reads the source topics and writes the repartition topic `r`.
+fn repartitioning_subtopology(id: &str, source_topics: &[&str]) -> Subtopology {
+    Subtopology {
+        repartition_sink_topics: vec!["r".to_owned()],
+        ..subtopology(id, source_topics)
+    }
+}
+
+/// With 0 partitions, the coordinator derives the partition count from the topology.
+fn internal_topic(name: &str, partitions: i32) -> InternalTopic {
+    InternalTopic {
+        name: name.to_owned(),
+        partitions,
+        ..InternalTopic::default()
     }
 }

@@ -76,8 +76,9 @@ impl MemberUpdate<'_> {
             new_states,
         };
 
+        let is_settled = self.is_settled();
         Ok(HeartbeatResult {
-            is_settled: self.leaves_nothing_pending(),
+            is_settled,
             records: self.records,
             response,
         })
@@ -89,17 +90,21 @@ impl MemberUpdate<'_> {
         self.group.details.settled_topics_version == Some(self.topics.version())
     }
 
-    /// Returns whether no record, target assignment or initialization is pending after this
-    /// heartbeat.
-    fn leaves_nothing_pending(&self) -> bool {
-        let group = self.group;
-        self.records.is_empty() && group.assignment_epoch >= group.epoch && !group.is_initializing()
+    /// Returns whether the group is settled after this heartbeat.
+    fn is_settled(&self) -> bool {
+        let is_target_current = self.group.assignment_epoch >= self.group.epoch;
+        self.records.is_empty() && is_target_current && !self.group.is_initializing()
     }
 
     /// Updates the target assignment for the group epoch, and then the assignment of the member.
     fn update_assignment(&mut self, group_epoch: i32, member: &mut Member) {
         let (target_epoch, target) = self.update_target_assignment(group_epoch, member);
-        if group_epoch != self.group.epoch || member.epoch != target_epoch {
+
+        // A new group epoch matters even while its target assignment is delayed: the member may
+        // have unsubscribed from a topic, and then loses those partitions immediately.
+        let has_new_group_epoch = group_epoch != self.group.epoch;
+        let has_new_target = member.epoch != target_epoch;
+        if has_new_group_epoch || has_new_target {
             self.reconcile(member, target_epoch, target);
         }
     }

@@ -173,16 +173,14 @@ impl ShareStateShard {
         match command.operation {
             StateOperation::Write(change) => {
                 let state = state.ok_or(ErrorCode::InvalidRequest)?;
-                // A write keeps the stored leader epoch. Only the read of a new leader advances it.
-                let leader_epoch = state.current.leader_epoch;
-                let record = state.change_record(record_key, &change, leader_epoch, context);
+                let record = state.write_record(record_key, &change, context);
                 Ok(Decision::Write(record, Response::Done))
             }
 
             StateOperation::Read { leader_epoch } => {
                 let state = state.ok_or(ErrorCode::InvalidRequest)?;
                 let response = Response::State(state.read());
-                if leader_epoch == state.leader_epoch {
+                if leader_epoch == state.highest_leader_epoch {
                     return Ok(Decision::Respond(response));
                 }
 
@@ -217,8 +215,8 @@ impl ShareStateShard {
     /// Returns new snapshots of the states whose last snapshot is older than the refresh interval.
     /// An old snapshot prevents the deletion of all later records in the log.
     fn refresh_records(&self, now: Now) -> Vec<ShareStateRecord> {
-        // If no state has been updated since its last refresh, the log does not grow and needs no
-        // new snapshots.
+        // If the latest snapshot of every state is already a refresh, the shard is nearly idle.
+        // Further refreshes would only make the log grow.
         if self.states.values().all(PartitionState::is_refreshed) {
             return Vec::new();
         }
@@ -284,10 +282,10 @@ fn check_epochs(
         };
     };
 
-    if leader_epoch.is_some_and(|epoch| epoch < state.leader_epoch) {
+    if leader_epoch.is_some_and(|epoch| epoch < state.highest_leader_epoch) {
         return Err(ErrorCode::FencedLeaderEpoch);
     }
-    if state_epoch.is_some_and(|epoch| epoch < state.state_epoch) {
+    if state_epoch.is_some_and(|epoch| epoch < state.highest_state_epoch) {
         return Err(ErrorCode::FencedStateEpoch);
     }
 

@@ -36,10 +36,11 @@ const SNAPSHOT_BATCHES_MAX: usize = 40_000;
 pub struct PartitionState {
     /// The last snapshot with all later updates applied.
     pub current: ShareSnapshotValue,
-    /// The highest leader epoch so far; requests with a lower one are fenced.
-    pub leader_epoch: i32,
-    /// The highest state epoch so far; requests with a lower one are fenced.
-    pub state_epoch: i32,
+    /// Requests with a lower leader epoch are fenced. Unlike the leader epoch in `current`, this
+    /// one survives a reset of the state.
+    pub highest_leader_epoch: i32,
+    /// Requests with a lower state epoch are fenced.
+    pub highest_state_epoch: i32,
     /// Number of updates since the update limit last triggered a snapshot. Snapshots that are
     /// written for other reasons do not reset it.
     pub updates: i32,
@@ -65,9 +66,20 @@ impl PartitionState {
         }
     }
 
-    /// Returns the record of a change: usually an update with the change only, and a complete
-    /// snapshot after `updates_per_snapshot` updates.
-    pub fn change_record(
+    /// Returns the record of a write by the partition leader. It keeps the stored leader epoch,
+    /// which only the read of a new leader advances.
+    pub fn write_record(
+        &self,
+        key: ShareStateKey,
+        change: &StateChange,
+        context: WriteContext,
+    ) -> ShareStateRecord {
+        self.change_record(key, change, self.current.leader_epoch, context)
+    }
+
+    /// Returns the record that stores a change together with `leader_epoch`: usually an update with
+    /// the change only, and a complete snapshot after `updates_per_snapshot` updates.
+    fn change_record(
         &self,
         key: ShareStateKey,
         change: &StateChange,
@@ -169,21 +181,22 @@ impl PartitionState {
     ) {
         // The epochs that fence requests never decrease, although the snapshot of a reset starts
         // again at `INITIAL_LEADER_EPOCH`. A previous leader thus stays fenced after a reset.
-        self.leader_epoch = self.leader_epoch.max(value.leader_epoch);
-        self.state_epoch = self.state_epoch.max(value.state_epoch);
+        self.highest_leader_epoch = self.highest_leader_epoch.max(value.leader_epoch);
+        self.highest_state_epoch = self.highest_state_epoch.max(value.state_epoch);
 
         self.current = value;
         self.snapshot_offset = Some(offset);
 
-        // A refresh or a reset before the limit is reached leaves the counter running.
-        if self.updates >= updates_per_snapshot {
+        // Only a snapshot that was due restarts the count; a refresh or a reset can come earlier.
+        let was_due = self.updates >= updates_per_snapshot;
+        if was_due {
             self.updates = 0;
         }
     }
 
     /// Applies a committed update.
     pub fn replay_update(&mut self, value: &ShareUpdateValue) {
-        self.leader_epoch = self.leader_epoch.max(value.leader_epoch);
+        self.highest_leader_epoch = self.highest_leader_epoch.max(value.leader_epoch);
         self.updates = self.updates.saturating_add(1);
 
         let current = &mut self.current;

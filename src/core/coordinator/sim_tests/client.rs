@@ -1,7 +1,9 @@
 //! Simulated clients. Each has one request in flight and only uses the partitions that the
 //! responses assigned to it.
-
-use std::collections::BTreeSet;
+//!
+//! A client takes one step per tick: it either processes a response or sends its next request. A
+//! client of the consumer protocol (KIP-848) only sends heartbeats. A client of the classic
+//! protocol sends JoinGroup, then SyncGroup, and then heartbeats until it has to rejoin.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_base::schema::{Schema, Writer};
@@ -12,6 +14,7 @@ use crate::Token;
 use crate::command::*;
 use crate::consumer_protocol::{self, Assignment, Subscription};
 use crate::modern_group::assignment::Partitions;
+use crate::modern_group::{JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH};
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Kind {
@@ -29,11 +32,22 @@ const CLASSIC_SESSION_MS: i32 = 10_000;
 /// Longer than the session timeout, so sessions always expire first.
 const REBALANCE_TIMEOUT_MS: i32 = 600_000;
 
+/// Version of the subscriptions and assignments in a classic group; the first with owned
+/// partitions.
+const CONSUMER_PROTOCOL_VERSION: i16 = 1;
+/// Lower than any version of the topic metadata.
+const UNKNOWN_TOPICS_VERSION: i64 = 0;
+/// Number of ids from which the coordinator derives the member ids of one client.
+const FRESH_IDS_PER_CLIENT: u128 = 1 << 32;
+
+/// Determines the next request of a classic client. Other clients only use `GivenUp`.
 #[derive(Debug, PartialEq)]
 enum Phase {
     Join,
     Sync,
+    /// The client has its assignment, and sends heartbeats.
     Member,
+    /// Another client has the same instance id, so this one has stopped.
     GivenUp,
 }
 
@@ -50,14 +64,16 @@ pub struct Client {
     owned: Partitions,
 
     pending_request: Option<Token>,
-    request_ms: i64,
-    response_ms: i64,
+    /// Time at which the last request was sent. The client measures its session from it.
+    last_request_ms: Option<i64>,
+    /// The id in the last JoinGroup request, from which the coordinator derives a new member id.
     fresh_id: u128,
 
     /// Metadata of all members if this client is the leader of a classic group.
     group_members: Vec<JoinedMember>,
     /// Version of the topic metadata that the client used for its last assignment as leader.
     assigned_topics_version: i64,
+    /// The coordinator has told this leader to keep the current assignment (KIP-814).
     skips_assignment: bool,
 }
 
@@ -78,24 +94,18 @@ impl Client {
             phase: Phase::Join,
             owned: Partitions::new(),
             pending_request: None,
-            request_ms: 0,
-            response_ms: i64::MAX,
-            fresh_id: (number as u128) << 32,
+            last_request_ms: None,
+            fresh_id: number as u128 * FRESH_IDS_PER_CLIENT,
             group_members: Vec::new(),
-            assigned_topics_version: 0,
+            assigned_topics_version: UNKNOWN_TOPICS_VERSION,
             skips_assignment: false,
         }
     }
 
     pub fn owned(&self) -> impl Iterator<Item = (Uuid, i32)> + '_ {
-        let pairs = |(topic, numbers): (&Uuid, &BTreeSet<i32>)| {
-            let topic = *topic;
-            numbers
-                .iter()
-                .map(move |number| (topic, *number))
-                .collect::<Vec<_>>()
-        };
-        self.owned.iter().flat_map(pairs)
+        self.owned
+            .iter()
+            .flat_map(|(topic, numbers)| numbers.iter().map(move |number| (*topic, *number)))
     }
 
     pub fn has_given_up(&self) -> bool {
@@ -103,52 +113,54 @@ impl Client {
     }
 
     /// Returns whether the session has expired at `now_ms` by the client's own clock.
-    pub fn is_late_at(&self, now_ms: i64, coordinator: &Coordinator) -> bool {
+    pub fn has_expired_at(&self, now_ms: i64, coordinator: &Coordinator) -> bool {
+        let Some(last_request_ms) = self.last_request_ms else {
+            return false;
+        };
+
+        // A client sends no heartbeats while it waits, for example for other members to join.
+        let awaits_response = self
+            .pending_request
+            .is_some_and(|token| !coordinator.has_response(token));
+        if awaits_response {
+            return false;
+        }
+
         let session_ms = if self.is_classic() {
             i64::from(CLASSIC_SESSION_MS)
         } else {
             CONSUMER_SESSION_MS
         };
-
-        // Clients that wait for other members to join send no heartbeats.
-        let waits = self
-            .pending_request
-            .is_some_and(|token| !coordinator.has_response(token));
-
-        // An unprocessed response is considered as old as its request.
-        let response_ms = match self.pending_request {
-            Some(_) => self.request_ms,
-            None => self.response_ms,
-        };
-
-        !waits && now_ms.saturating_sub(response_ms) >= session_ms
+        now_ms - last_request_ms >= session_ms
     }
 
-    /// Processes the pending response, if it has arrived, and sends the next request.
+    /// Processes the response to the pending request, or sends the next request if none is pending.
     pub fn tick(&mut self, coordinator: &mut Coordinator) {
-        if let Some(token) = self.pending_request {
-            let Some(response) = coordinator.response(token) else {
-                return;
-            };
-            self.pending_request = None;
-            self.response_ms = self.request_ms;
-            self.handle_response(response, coordinator);
+        let Some(token) = self.pending_request else {
+            self.send_next_request(coordinator);
             return;
-        }
+        };
 
+        if let Some(response) = coordinator.take_response(token) {
+            self.pending_request = None;
+            self.handle_response(response, coordinator);
+        }
+    }
+
+    fn send_next_request(&mut self, coordinator: &mut Coordinator) {
         // The leader of a classic group rejoins to assign new partitions.
-        let is_assignment_stale = !self.group_members.is_empty()
-            && self.assigned_topics_version < coordinator.topics().version();
-        if self.phase == Phase::Member && is_assignment_stale {
+        let is_leader = !self.group_members.is_empty();
+        let has_new_topics = self.assigned_topics_version < coordinator.topics().version();
+        if self.phase == Phase::Member && is_leader && has_new_topics {
             self.phase = Phase::Join;
         }
 
-        let command = match (self.is_classic(), &self.phase) {
-            (_, Phase::GivenUp) => return,
-            (false, _) => self.heartbeat(),
-            (true, Phase::Join) => self.join(coordinator),
-            (true, Phase::Sync) => self.sync(coordinator),
-            (true, Phase::Member) => Command::Heartbeat(Heartbeat {
+        let command = match self.phase {
+            Phase::GivenUp => return,
+            _ if !self.is_classic() => self.consumer_heartbeat(),
+            Phase::Join => self.join(coordinator),
+            Phase::Sync => self.sync(coordinator),
+            Phase::Member => Command::Heartbeat(Heartbeat {
                 group_id: GROUP.to_owned(),
                 member_id: self.member_id.clone(),
                 group_instance_id: self.instance_id.clone(),
@@ -156,16 +168,20 @@ impl Client {
             }),
         };
 
-        self.request_ms = coordinator.now_ms();
-        self.pending_request = Some(coordinator.ask(command));
+        self.last_request_ms = Some(coordinator.now_ms());
+        self.pending_request = Some(coordinator.submit(command));
     }
 
     pub fn leave(&mut self, coordinator: &mut Coordinator) {
         self.owned.clear();
         let command = if !self.is_classic() {
-            // Epoch -2 announces that a static member will return (KIP-848).
-            self.epoch = if self.instance_id.is_some() { -2 } else { -1 };
-            self.heartbeat()
+            // A static member announces that it will return (KIP-848).
+            self.epoch = if self.instance_id.is_some() {
+                LEAVE_STATIC_EPOCH
+            } else {
+                LEAVE_EPOCH
+            };
+            self.consumer_heartbeat()
         } else if self.instance_id.is_some() {
             // A static member of a classic group sends no LeaveGroup request (KIP-345).
             return;
@@ -180,20 +196,24 @@ impl Client {
             })
         };
 
-        coordinator.ask(command);
+        coordinator.submit(command);
     }
 
     fn is_classic(&self) -> bool {
         matches!(self.kind, Kind::Eager | Kind::Cooperative)
     }
 
-    fn heartbeat(&mut self) -> Command {
-        let joins = self.epoch == 0;
-        if joins {
+    /// Returns the ConsumerGroupHeartbeat request. A client that joins gives up its partitions.
+    fn consumer_heartbeat(&mut self) -> Command {
+        if self.epoch == JOIN_EPOCH {
             self.owned.clear();
         }
 
-        let by_regex = self.kind == Kind::ConsumerByRegex;
+        let (topic_names, topic_regex) = if self.kind == Kind::ConsumerByRegex {
+            (Vec::new(), "[t]".to_owned())
+        } else {
+            (vec![TOPIC.to_owned()], String::new())
+        };
         Command::ConsumerHeartbeat(ConsumerHeartbeat {
             group_id: GROUP.to_owned(),
             member_id: self.member_id.clone(),
@@ -203,22 +223,15 @@ impl Client {
             client_id: self.name.clone(),
             client_host: "/127.0.0.1".to_owned(),
             rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
-            topic_names: Some(if by_regex {
-                Vec::new()
-            } else {
-                vec![TOPIC.to_owned()]
-            }),
-            topic_regex: Some(if by_regex {
-                "[t]".to_owned()
-            } else {
-                String::new()
-            }),
+            topic_names: Some(topic_names),
+            topic_regex: Some(topic_regex),
             server_assignor: None,
             owned: Some(self.owned.clone()),
             visible_topics: VisibleTopics::default(),
         })
     }
 
+    /// Returns the JoinGroup request. An eager client gives up its partitions first.
     fn join(&mut self, coordinator: &Coordinator) -> Command {
         if self.kind == Kind::Eager {
             self.owned.clear();
@@ -242,7 +255,7 @@ impl Client {
             protocol_type: "consumer".to_owned(),
             protocols: vec![Protocol {
                 name: "range".to_owned(),
-                metadata: versioned(&metadata, 1),
+                metadata: encode_with_version(&metadata, CONSUMER_PROTOCOL_VERSION),
             }],
             session_timeout_ms: CLASSIC_SESSION_MS,
             rebalance_timeout_ms: REBALANCE_TIMEOUT_MS,
@@ -253,40 +266,24 @@ impl Client {
         })
     }
 
-    /// Returns the SyncGroup request. The leader keeps the current owners and distributes unowned
-    /// partitions round-robin.
+    /// Returns the SyncGroup request. Only that of the leader contains assignments.
     fn sync(&mut self, coordinator: &Coordinator) -> Command {
         // A leader that skips the assignment does not know for which version of the topics the
         // current assignment was computed.
         self.assigned_topics_version = if self.skips_assignment {
-            0
+            UNKNOWN_TOPICS_VERSION
         } else {
             coordinator.topics().version()
         };
 
-        let mut targets: Vec<(String, Partitions)> = Vec::new();
-        let mut free = coordinator.all_partitions();
-        for member in &self.group_members {
-            let (_, subscription) =
-                consumer_protocol::decode::<Subscription>(&member.metadata).expect("is ours");
-            let mut owned = subscription.owned(coordinator.topics());
-            for (topic, numbers) in &mut owned {
-                numbers.retain(|number| free.remove(&(*topic, *number)));
-            }
-            targets.push((member.member_id.clone(), owned));
+        let targets = assign(&self.group_members, coordinator);
+        let mut assignments = Vec::new();
+        for (member, target) in self.group_members.iter().zip(&targets) {
+            let assignment = Assignment::of(target, coordinator.topics());
+            let encoded = assignment.to_bytes(CONSUMER_PROTOCOL_VERSION);
+            assignments.push((member.member_id.clone(), encoded.expect("encodes")));
         }
 
-        for (index, (topic, number)) in free.into_iter().enumerate() {
-            let count = targets.len().max(1);
-            if let Some((_, target)) = targets.get_mut(index % count) {
-                target.entry(topic).or_default().insert(number);
-            }
-        }
-
-        let assign = |(id, target): (String, Partitions)| {
-            let assignment = Assignment::of(&target, coordinator.topics());
-            (id, assignment.to_bytes(1).expect("encodes"))
-        };
         Command::Sync(SyncGroup {
             group_id: GROUP.to_owned(),
             member_id: self.member_id.clone(),
@@ -294,7 +291,7 @@ impl Client {
             generation_id: self.epoch,
             protocol_type: None,
             protocol_name: None,
-            assignments: targets.into_iter().map(assign).collect(),
+            assignments,
         })
     }
 
@@ -324,9 +321,9 @@ impl Client {
                 self.owned.clear();
                 self.phase = Phase::GivenUp;
             }
-            _ => {
+            Err(_) => {
                 self.owned.clear();
-                self.epoch = 0;
+                self.epoch = JOIN_EPOCH;
             }
         }
     }
@@ -354,7 +351,8 @@ impl Client {
             Partitions::new()
         } else {
             let decoded = consumer_protocol::decode::<Assignment>(&synced.assignment);
-            decoded.expect("is ours").1.partitions(coordinator.topics())
+            let (_version, assignment) = decoded.expect("a simulated leader has encoded it");
+            assignment.partitions(coordinator.topics())
         };
 
         // A client that loses a partition rejoins, so that the next generation can assign it.
@@ -395,7 +393,43 @@ impl Client {
     }
 }
 
-fn versioned(message: &impl Schema, version: i16) -> Bytes {
+/// Computes the assignment of a classic group: the partitions of each of `members`, in their order.
+fn assign(members: &[JoinedMember], coordinator: &Coordinator) -> Vec<Partitions> {
+    // A follower knows no members, and assigns nothing.
+    if members.is_empty() {
+        return Vec::new();
+    }
+
+    // Each partition stays with the first member that reports it as owned.
+    let mut unassigned = coordinator.all_partitions();
+    let mut targets = Vec::new();
+    for member in members {
+        let decoded = consumer_protocol::decode::<Subscription>(&member.metadata);
+        let (_version, subscription) = decoded.expect("a simulated client has encoded it");
+
+        let mut target = Partitions::new();
+        for (topic, numbers) in subscription.owned(coordinator.topics()) {
+            let kept = target.entry(topic).or_default();
+            for number in numbers {
+                let was_unassigned = unassigned.remove(&(topic, number));
+                if was_unassigned {
+                    kept.insert(number);
+                }
+            }
+        }
+        targets.push(target);
+    }
+
+    // The other partitions are distributed round-robin.
+    for (index, (topic, number)) in unassigned.into_iter().enumerate() {
+        let target = &mut targets[index % members.len()];
+        target.entry(topic).or_default().insert(number);
+    }
+    targets
+}
+
+/// Encodes a message after its version, as the classic protocol embeds it in requests.
+fn encode_with_version(message: &impl Schema, version: i16) -> Bytes {
     let mut writer = Writer::new();
     message.encode(&mut writer, version).expect("encodes");
     let mut out = BytesMut::new();

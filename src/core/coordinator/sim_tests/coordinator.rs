@@ -11,6 +11,7 @@ use crate::command::{Command, Response};
 use crate::config::{ConsumerGroupConfig, GroupConfig, ManagedConfig};
 use crate::modern_group::topics::{Topic, Topics};
 use crate::records::{Encoded, GroupMetadataValue, Record};
+use crate::transaction::state::NO_PRODUCER_ID;
 use crate::{AfterCommit, GroupShard, Machine, Now, Outcome, Token};
 
 pub const GROUP: &str = "g";
@@ -18,28 +19,30 @@ pub const TOPIC: &str = "t";
 
 /// Token of the simulated regex worker.
 const RESOLVER: Token = Token(u64::MAX);
+/// Token of the commands whose response is never read. The tokens of clients start at 1.
+const IGNORED: Token = Token(0);
 
 pub struct Coordinator {
     shard: GroupShard,
     topics: Arc<Topics>,
-    partitions: usize,
+    partition_count: usize,
     log: Vec<Encoded>,
     now: Now,
-    tokens: u64,
+    last_token: u64,
     responses: BTreeMap<Token, Response>,
 
-    held: VecDeque<Held>,
+    held: VecDeque<UncommittedWrite>,
     /// Whether appends remain uncommitted until the next release.
-    holds: bool,
+    holds_appends: bool,
     /// Whether the next append fails.
-    fails: bool,
+    fails_next_append: bool,
     /// Generation or epoch at the last check, if the group had members.
     epoch: Option<i32>,
 }
 
 /// Records that are appended but not committed, with the responses and the action that wait for the
 /// commit.
-struct Held {
+struct UncommittedWrite {
     records: Vec<Record>,
     delayed_responses: Vec<(Token, Response)>,
     then: AfterCommit<GroupShard>,
@@ -50,19 +53,20 @@ impl Coordinator {
         let mut new = Self {
             shard: shard(),
             topics: Arc::default(),
-            partitions: 2,
+            partition_count: 2,
             log: Vec::new(),
             now: Now {
                 wall_ms: 1_000_000,
                 uptime_ms: 0,
             },
-            tokens: 0,
+            last_token: 0,
             responses: BTreeMap::new(),
             held: VecDeque::new(),
-            holds: false,
-            fails: false,
+            holds_appends: false,
+            fails_next_append: false,
             epoch: None,
         };
+        // This adds a third partition, and announces the topic to the shard.
         new.grow();
         new
     }
@@ -71,12 +75,13 @@ impl Coordinator {
         self.now.uptime_ms
     }
 
-    pub fn ask(&mut self, command: Command) -> Token {
-        self.tokens += 1;
-        let token = Token(self.tokens);
+    /// Executes a command and all work that it makes due. Returns the token of its response.
+    pub fn submit(&mut self, command: Command) -> Token {
+        self.last_token += 1;
+        let token = Token(self.last_token);
 
         let outcome = self.shard.handle(command, token, self.now);
-        self.settle(outcome);
+        self.apply_outcome(outcome);
         self.run_due();
         self.resolve_regexes();
         token
@@ -87,18 +92,19 @@ impl Coordinator {
         let outcome = self
             .shard
             .handle(Command::NextResolutions, RESOLVER, self.now);
-        self.settle(outcome);
+        self.apply_outcome(outcome);
 
         while let Some(Response::ResolveRegexes(resolutions)) = self.responses.remove(&RESOLVER) {
             for resolution in resolutions {
-                let resolved = Command::RegexesResolved(resolution.run(|| true));
-                let outcome = self.shard.handle(resolved, Token(0), self.now);
-                self.settle(outcome);
+                let has_time = || true;
+                let resolved = Command::RegexesResolved(resolution.run(has_time));
+                let outcome = self.shard.handle(resolved, IGNORED, self.now);
+                self.apply_outcome(outcome);
             }
         }
     }
 
-    pub fn response(&mut self, token: Token) -> Option<Response> {
+    pub fn take_response(&mut self, token: Token) -> Option<Response> {
         self.responses.remove(&token)
     }
 
@@ -120,15 +126,15 @@ impl Coordinator {
 
     /// Adds a partition to the topic.
     pub fn grow(&mut self) {
-        self.partitions += 1;
+        self.partition_count += 1;
         let topic = Topic {
             id: Uuid::from_u128(1),
             name: TOPIC.into(),
-            partition_racks: vec![Vec::new(); self.partitions],
+            partition_racks: vec![Vec::new(); self.partition_count],
         };
 
         self.topics = Arc::new(Topics::new(self.topics.version() + 1, [topic]));
-        self.ask(Command::SetTopics(self.topics.clone()));
+        self.submit(Command::SetTopics(self.topics.clone()));
     }
 
     pub fn wait(&mut self, ms: i64) {
@@ -145,17 +151,17 @@ impl Coordinator {
     }
 
     pub fn fail_next(&mut self) {
-        self.fails = true;
+        self.fails_next_append = true;
     }
 
     pub fn hold(&mut self) {
-        self.holds = true;
+        self.holds_appends = true;
     }
 
     pub fn release(&mut self) {
-        self.holds = false;
-        while let Some(held) = self.held.pop_front() {
-            self.commit(held);
+        self.holds_appends = false;
+        while let Some(write) = self.held.pop_front() {
+            self.commit(write);
         }
         self.run_due();
     }
@@ -164,12 +170,12 @@ impl Coordinator {
     pub fn restart(&mut self) {
         let responses = self.shard.unloaded();
         self.responses.extend(responses);
-        for held in std::mem::take(&mut self.held) {
-            let failed = held.delayed_responses.into_iter().map(|(token, _)| token);
+        for write in std::mem::take(&mut self.held) {
+            let failed = write.delayed_responses.into_iter().map(|(token, _)| token);
             self.responses
                 .extend(failed.map(|token| (token, Response::Failed(ErrorCode::NotCoordinator))));
         }
-        self.holds = false;
+        self.holds_appends = false;
 
         self.shard = self.replayed(&self.log);
         // A classic generation without an assignment is not persisted and is lost.
@@ -178,8 +184,8 @@ impl Coordinator {
         }
 
         let outcome = self.shard.loaded(self.now);
-        self.settle(outcome);
-        self.ask(Command::SetTopics(self.topics.clone()));
+        self.apply_outcome(outcome);
+        self.submit(Command::SetTopics(self.topics.clone()));
     }
 
     pub fn state(&self) -> &'static str {
@@ -226,93 +232,86 @@ impl Coordinator {
         // The state of a classic group between two generations is kept in memory only. The same
         // applies to a rejoined static member until its record is committed or the replacement is
         // undone.
-        let is_settled = |group: &ClassicGroup| group.is_in(State::Stable);
-        let with_classic =
-            self.held.is_empty() && self.shard.groups.get(GROUP).is_none_or(is_settled);
-        let snapshot = |shard: &GroupShard| snapshot(shard, with_classic);
+        let is_stable = |group: &ClassicGroup| group.is_in(State::Stable);
+        let is_classic_persisted =
+            self.held.is_empty() && self.shard.groups.get(GROUP).is_none_or(is_stable);
 
-        let expected = snapshot(&self.shard);
-        assert_eq!(snapshot(&self.replayed(&self.log)), expected, "a replay");
+        let in_memory = snapshot(&self.shard, is_classic_persisted);
+        let after_replay = |log: &[Encoded]| snapshot(&self.replayed(log), is_classic_persisted);
+        assert_eq!(after_replay(&self.log), in_memory, "a replay");
 
-        let compacted = compact(&self.log);
-        assert_eq!(snapshot(&self.replayed(&compacted)), expected, "compacted");
+        let mut compacted = compact(&self.log);
+        assert_eq!(after_replay(&compacted), in_memory, "compacted");
 
-        let without_tombstones: Vec<Encoded> = compacted
-            .into_iter()
-            .filter(|r| r.value.is_some())
-            .collect();
-        assert_eq!(
-            snapshot(&self.replayed(&without_tombstones)),
-            expected,
-            "without tombstones"
-        );
+        compacted.retain(|record| record.value.is_some());
+        assert_eq!(after_replay(&compacted), in_memory, "without tombstones");
     }
 
     fn replayed(&self, log: &[Encoded]) -> GroupShard {
         let mut shard = shard();
         for (offset, record) in (0..).zip(log) {
             let record = GroupShard::decode(&record.key, record.value.as_deref()).expect("decodes");
-            shard.replay(offset, -1, record, self.now);
+            shard.replay(offset, NO_PRODUCER_ID, record, self.now);
         }
         shard
     }
 
     /// Delivers the immediate responses of an outcome. Its records then fail, are held, or are
     /// committed.
-    fn settle(&mut self, outcome: Outcome<GroupShard>) {
+    fn apply_outcome(&mut self, outcome: Outcome<GroupShard>) {
         self.check_epoch();
         self.responses.extend(outcome.responses);
         if outcome.records.is_empty() {
             return;
         }
 
-        let held = Held {
+        let write = UncommittedWrite {
             records: outcome.records,
             delayed_responses: outcome.delayed_responses,
             then: outcome.then,
         };
 
-        if std::mem::take(&mut self.fails) {
-            return self.fail(held, ErrorCode::CoordinatorNotAvailable);
+        if std::mem::take(&mut self.fails_next_append) {
+            return self.fail(write, ErrorCode::CoordinatorNotAvailable);
         }
-        if self.holds {
-            self.held.push_back(held)
+        if self.holds_appends {
+            self.held.push_back(write)
         } else {
-            self.commit(held)
+            self.commit(write)
         }
     }
 
-    fn commit(&mut self, held: Held) {
-        for record in &held.records {
+    fn commit(&mut self, write: UncommittedWrite) {
+        for record in &write.records {
             self.log.push(record.encode().expect("encodes"));
         }
 
-        match held.then {
+        match write.then {
             AfterCommit::Nothing => {}
             AfterCommit::Replay => {
-                for record in held.records {
-                    self.shard.replay(0, -1, record, self.now);
+                for record in write.records {
+                    self.shard.replay(0, NO_PRODUCER_ID, record, self.now);
                 }
             }
             AfterCommit::Resume(resume) => {
                 let outcome = self.shard.resume(resume, Ok(0), self.now);
-                self.settle(outcome);
+                self.apply_outcome(outcome);
             }
         }
 
-        self.responses.extend(held.delayed_responses);
+        self.responses.extend(write.delayed_responses);
         self.check_epoch();
     }
 
-    fn fail(&mut self, held: Held, error: ErrorCode) {
-        let failed = held
+    fn fail(&mut self, write: UncommittedWrite, error: ErrorCode) {
+        let failed = write
             .delayed_responses
             .into_iter()
             .map(|(token, _)| (token, Response::Failed(error)));
         self.responses.extend(failed);
-        if let AfterCommit::Resume(resume) = held.then {
+        if let AfterCommit::Resume(resume) = write.then {
             let outcome = self.shard.resume(resume, Err(error), self.now);
-            self.settle(outcome);
+            self.apply_outcome(outcome);
         }
     }
 
@@ -328,7 +327,7 @@ impl Coordinator {
 
     fn expire(&mut self) {
         if let Some(outcome) = self.shard.expire(self.now) {
-            self.settle(outcome);
+            self.apply_outcome(outcome);
         }
     }
 
@@ -367,7 +366,8 @@ fn compact(log: &[Encoded]) -> Vec<Encoded> {
         .collect()
 }
 
-/// Returns the records that describe the complete state of the group.
+/// Returns the records that describe the complete state of the group. A classic group is only
+/// included if `with_classic` is set.
 fn snapshot(shard: &GroupShard, with_classic: bool) -> Vec<Record> {
     let mut records = Vec::new();
     if let Some(group) = shard.consumer.groups.get(GROUP) {

@@ -104,7 +104,7 @@ impl Sim {
         let until_ms = self.coordinator.now_ms() + ms;
         let coordinator = &self.coordinator;
         self.clients
-            .retain(|_, client| !client.is_late_at(until_ms, coordinator));
+            .retain(|_, client| !client.has_expired_at(until_ms, coordinator));
 
         self.coordinator.wait(ms);
     }

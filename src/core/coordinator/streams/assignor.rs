@@ -13,7 +13,7 @@
 //! If several processes or members are equally suitable, Kafka selects the first in the iteration
 //! order of its hash maps. Here, the one with the smallest id is selected.
 
-use std::cmp::Reverse;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -74,6 +74,11 @@ fn tasks_of<'a>(subtopologies: impl Iterator<Item = &'a SubtopologySpec<'a>>) ->
         }));
     }
     tasks
+}
+
+/// Orders tasks by partition first. The order of [`TaskId`] itself is by subtopology first.
+fn compare_by_partition(a: &TaskId, b: &TaskId) -> Ordering {
+    (a.partition, &a.subtopology).cmp(&(b.partition, &b.subtopology))
 }
 
 /// Returns the number of tasks of the given subtopologies.
@@ -231,14 +236,16 @@ impl<'a> Assignment<'a> {
             previous_active.extend(member.current.active.iter().map(|task| (task, index)));
         }
 
-        let process_ids = Vec::from_iter(by_process.keys().copied());
+        // The processes are numbered in the order of their ids, and start without load.
+        let process_indexes: BTreeMap<&Arc<str>, ProcessIndex> =
+            by_process.keys().copied().zip(0..).collect();
         let processes: Vec<ProcessLoad> = by_process.into_values().map(ProcessLoad::new).collect();
         let by_load = (0..processes.len()).map(|index| (0, index)).collect();
 
         let mut members = Vec::with_capacity(specs.len());
         for spec in specs {
-            let process = process_ids.binary_search(&spec.process_id);
-            debug_assert!(process.is_ok());
+            let process = process_indexes.get(&spec.process_id).copied();
+            debug_assert!(process.is_some(), "each process has an index");
             members.push(MemberLoad {
                 id: spec.id,
                 process: process.unwrap_or_default(),
@@ -266,7 +273,7 @@ impl<'a> Assignment<'a> {
     /// has left.
     fn assign_active(&mut self, mut tasks: Vec<TaskId>) {
         // Sorted by partition, so a member receives the same partitions of all subtopologies.
-        tasks.sort_by(|a, b| (a.partition, &a.subtopology).cmp(&(b.partition, &b.subtopology)));
+        tasks.sort_by(compare_by_partition);
 
         // A task stays with the member that runs it.
         let without_owner = self.assign_sticky_active(tasks, Self::previous_owner);
@@ -311,10 +318,9 @@ impl<'a> Assignment<'a> {
     /// Assigns standby tasks. A process never has a task twice, because a standby next to the
     /// active task provides no redundancy.
     fn assign_standbys(&mut self, mut tasks: Vec<TaskId>, replicas: usize) {
-        // Both passes use the reverse order of the active tasks.
-        tasks.sort_by(|a, b| (b.partition, &b.subtopology).cmp(&(a.partition, &a.subtopology)));
-
+        // The passes mirror those of `assign_active`, and take the tasks in the opposite order.
         // Members that already have the state of a task come first.
+        tasks.sort_by(|a, b| compare_by_partition(a, b).reverse());
         let mut unassigned = Vec::new();
         for task in tasks {
             for assigned_replicas in 0..replicas {
@@ -327,7 +333,7 @@ impl<'a> Assignment<'a> {
         }
 
         // The remaining replicas even out the load.
-        unassigned.sort_by(|(a, _), (b, _)| b.cmp(a));
+        unassigned.sort_by(|(a, _), (b, _)| a.cmp(b).reverse());
         for (task, missing_replicas) in unassigned {
             for _ in 0..missing_replicas {
                 let lacks_task = |process: &ProcessLoad| !process.tasks.contains(&task);
@@ -466,7 +472,7 @@ mod tests {
     }
 
     /// Computes an assignment and stores it as the previous one for the next call.
-    fn assigned(
+    fn reassign(
         members: &mut Members,
         subtopologies: &[SubtopologySpec<'_>],
         standbys: usize,
@@ -505,7 +511,7 @@ mod tests {
         format!("{id}: {} / {}", tasks(&sets.active), tasks(&sets.standby))
     }
 
-    fn part(id: &str, task_count: i32, is_stateful: bool) -> SubtopologySpec<'_> {
+    fn subtopology(id: &str, task_count: i32, is_stateful: bool) -> SubtopologySpec<'_> {
         SubtopologySpec {
             id,
             task_count,
@@ -515,36 +521,36 @@ mod tests {
 
     #[test]
     fn tasks_keep_their_owners_across_membership_changes() {
-        let parts = [part("0", 4, false), part("1", 4, true)];
+        let subtopologies = [subtopology("0", 4, false), subtopology("1", 4, true)];
         let mut group = members(&[("a", "p"), ("b", "q")]);
         assert_eq!(
-            assigned(&mut group, &parts, 0),
+            reassign(&mut group, &subtopologies, 0),
             ["a: 0_0 0_2 1_0 1_2 / ", "b: 0_1 0_3 1_1 1_3 / "]
         );
 
         group.extend(members(&[("c", "r")]));
         assert_eq!(
-            assigned(&mut group, &parts, 0),
+            reassign(&mut group, &subtopologies, 0),
             ["a: 0_0 0_2 1_0 / ", "b: 0_1 0_3 1_1 / ", "c: 1_2 1_3 / "]
         );
 
         group.remove("a");
         assert_eq!(
-            assigned(&mut group, &parts, 0),
+            reassign(&mut group, &subtopologies, 0),
             ["b: 0_1 0_2 0_3 1_1 / ", "c: 0_0 1_0 1_2 1_3 / "]
         );
     }
 
     #[test]
     fn standby_tasks_become_active_when_their_owner_leaves() {
-        let parts = [part("0", 3, true)];
+        let subtopologies = [subtopology("0", 3, true)];
         let mut group = members(&[("a", "p"), ("b", "q"), ("c", "r")]);
-        let before = assigned(&mut group, &parts, 1);
+        let before = reassign(&mut group, &subtopologies, 1);
         assert_eq!(before, ["a: 0_0 / 0_2", "b: 0_1 / 0_0", "c: 0_2 / 0_1"]);
 
         group.remove("c");
         assert_eq!(
-            assigned(&mut group, &parts, 0),
+            reassign(&mut group, &subtopologies, 0),
             ["a: 0_0 0_2 / ", "b: 0_1 / "]
         );
     }
@@ -552,7 +558,7 @@ mod tests {
     #[test]
     fn a_process_with_more_members_gets_more() {
         let mut group = members(&[("a", "p"), ("b", "p"), ("c", "q")]);
-        let shown = assigned(&mut group, &[part("0", 6, false)], 0);
+        let shown = reassign(&mut group, &[subtopology("0", 6, false)], 0);
         assert_eq!(
             shown
                 .iter()
@@ -562,63 +568,67 @@ mod tests {
         );
     }
 
-    /// Partitions of the standby tasks of a member, and its offsets by partition.
-    type LocalState<'a> = (&'a [i32], &'a [(i32, i64)]);
+    /// What a member has of task 0.
+    #[derive(Clone, Copy)]
+    enum LocalState {
+        Missing,
+        Offset(i64),
+        Standby,
+        StandbyAtOffset(i64),
+    }
 
     /// Assigns two stateful tasks to the members a, b and c, each in its own process. Returns the
     /// member that receives task 0.
     fn owner_of_first_task(states: [LocalState; 3]) -> String {
-        let task = |partition: i32| TaskId {
+        let task = TaskId {
             subtopology: "0".into(),
-            partition,
+            partition: 0,
         };
         let ids: [Arc<str>; 3] = ["a", "b", "c"].map(Into::into);
-        let offsets: [TaskOffsets; 3] = states.map(|(_, offsets)| {
-            offsets
-                .iter()
-                .map(|(partition, offset)| (task(*partition), *offset))
-                .collect()
+        let offsets = states.map(|state| match state {
+            LocalState::Offset(offset) | LocalState::StandbyAtOffset(offset) => {
+                TaskOffsets::from([(task.clone(), offset)])
+            }
+            LocalState::Missing | LocalState::Standby => TaskOffsets::new(),
         });
-        let specs = [0, 1, 2].map(|index| MemberSpec {
+        let standbys = states.map(|state| match state {
+            LocalState::Standby | LocalState::StandbyAtOffset(_) => Tasks::from([task.clone()]),
+            LocalState::Missing | LocalState::Offset(_) => Tasks::new(),
+        });
+        let specs = [0, 1, 2].map(|index: usize| MemberSpec {
             id: &ids[index],
             process_id: &ids[index],
             current: TaskSets {
-                standby: states[index].0.iter().copied().map(task).collect(),
+                standby: standbys[index].clone(),
                 ..TaskSets::default()
             },
             offsets: Some(&offsets[index]),
         });
 
-        let assignment = assign(&specs, &[part("0", 2, true)], 0);
+        let assignment = assign(&specs, &[subtopology("0", 2, true)], 0);
         let owner = assignment
             .iter()
-            .find(|(_, sets)| sets.active.contains(&task(0)));
+            .find(|(_, sets)| sets.active.contains(&task));
         owner.unwrap().0.to_string()
     }
 
     #[test]
     fn standbys_rank_before_local_state_and_higher_offsets_before_lower() {
-        assert_eq!(
-            owner_of_first_task([(&[], &[]), (&[], &[(0, 5)]), (&[], &[])]),
-            "b"
-        );
-        assert_eq!(
-            owner_of_first_task([(&[], &[]), (&[], &[(0, 5)]), (&[], &[(0, 9)])]),
-            "c"
-        );
-        assert_eq!(
-            owner_of_first_task([(&[], &[]), (&[0], &[]), (&[], &[(0, 9)])]),
-            "b"
-        );
-        assert_eq!(
-            owner_of_first_task([(&[0], &[(0, 1)]), (&[0], &[(0, 5)]), (&[], &[(0, 9)])]),
-            "b"
-        );
+        use LocalState::{Missing, Offset, Standby, StandbyAtOffset};
+
+        for (states, owner) in [
+            ([Missing, Offset(5), Missing], "b"),
+            ([Missing, Offset(5), Offset(9)], "c"),
+            ([Missing, Standby, Offset(9)], "b"),
+            ([StandbyAtOffset(1), StandbyAtOffset(5), Offset(9)], "b"),
+        ] {
+            assert_eq!(owner_of_first_task(states), owner);
+        }
     }
 
     #[test]
-    fn every_member_gets_tasks() {
-        assert!(assign(&[], &[part("0", 3, true)], 1).is_empty());
+    fn a_group_without_members_has_an_empty_assignment() {
+        assert!(assign(&[], &[subtopology("0", 3, true)], 1).is_empty());
     }
 
     /// Generates several rounds, each with other members and their processes.
@@ -639,7 +649,7 @@ mod tests {
             tasks in 1i32..12,
             standbys in 0usize..3,
         ) {
-            let parts = [part("0", tasks, true), part("1", tasks + 2, false)];
+            let subtopologies = [subtopology("0", tasks, true), subtopology("1", tasks + 2, false)];
             let mut group = Members::new();
 
             for round in rounds {
@@ -652,14 +662,14 @@ mod tests {
                     group.entry(id).or_insert((process, TaskSets::default()));
                 }
 
-                assigned(&mut group, &parts, standbys);
-                check(&group, tasks, standbys);
+                reassign(&mut group, &subtopologies, standbys);
+                check(&group, &subtopologies, standbys);
 
                 // As in Apache Kafka, the quotas depend on which member reaches its limit first. A
                 // second assignment may therefore still improve the balance.
-                assigned(&mut group, &parts, standbys);
+                reassign(&mut group, &subtopologies, standbys);
                 let settled = active_tasks(&group);
-                assigned(&mut group, &parts, standbys);
+                reassign(&mut group, &subtopologies, standbys);
                 prop_assert_eq!(
                     active_tasks(&group),
                     settled,
@@ -677,13 +687,13 @@ mod tests {
     }
 
     /// Checks that each task is active once and has its standbys in other processes.
-    fn check(group: &Members, tasks: i32, standbys: usize) {
+    fn check(group: &Members, subtopologies: &[SubtopologySpec<'_>], standbys: usize) {
+        let task_count = count_tasks(subtopologies.iter());
+        let stateful_count = count_tasks(subtopologies.iter().filter(|spec| spec.is_stateful));
+
         let active: Vec<&TaskId> = group.values().flat_map(|(_, sets)| &sets.active).collect();
         let distinct: BTreeSet<&TaskId> = active.iter().copied().collect();
-        assert_eq!(
-            (active.len(), distinct.len()),
-            (tasks as usize * 2 + 2, tasks as usize * 2 + 2)
-        );
+        assert_eq!((active.len(), distinct.len()), (task_count, task_count));
 
         let mut by_process: BTreeMap<&Arc<str>, Vec<&TaskId>> = BTreeMap::new();
         for (process, sets) in group.values() {
@@ -698,6 +708,6 @@ mod tests {
             .values()
             .map(|(_, sets)| sets.standby.len())
             .sum::<usize>();
-        assert_eq!(copies, tasks as usize * standbys.min(by_process.len() - 1));
+        assert_eq!(copies, stateful_count * standbys.min(by_process.len() - 1));
     }
 }

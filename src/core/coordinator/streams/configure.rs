@@ -142,7 +142,7 @@ impl<'a> Configurator<'a> {
         // Each step uses the partition counts of the previous ones.
         self.computed = self.count_repartition_topics()?;
         self.enforce_copartitioning()?;
-        let task_counts = self.count_tasks()?;
+        let task_counts = self.count_tasks_and_changelog_partitions()?;
         check_task_count(&task_counts)?;
 
         let mut configured = Configured {
@@ -190,18 +190,11 @@ impl<'a> Configurator<'a> {
         }
     }
 
-    /// Computes the partition counts of the repartition topics. The count is the one that the
-    /// application sets, or that of the largest input of a subtopology that writes the topic. This
-    /// input may be a repartition topic itself, so each computed count is propagated to the readers
-    /// of the topic.
+    /// Computes the partition counts of the repartition topics.
     ///
-    /// The result depends on the order of the computation. Kafka visits all subtopologies in order,
-    /// in repeated rounds. A topic receives its count at the first visit at which any input of its
-    /// writer has a count, even if a larger input receives one later.
-    ///
-    /// Such rounds take quadratic time, and a topology can be as large as a request. This function
-    /// keeps Kafka's order of visits, but after the first round it only visits a subtopology if one
-    /// of its inputs has received a count.
+    /// A topic has the count that the application sets, or else that of the largest input of the
+    /// subtopology that writes it. That input may be a repartition topic too, so the counts
+    /// propagate from writers to readers, in the order that [`VisitQueue`] defines.
     fn count_repartition_topics(&self) -> Result<PartitionCounts, HeartbeatError> {
         let mut counts = PartitionCounts::new();
         for topic in self.topology.repartition_topics() {
@@ -262,7 +255,8 @@ impl<'a> Configurator<'a> {
     /// count. The first rule that applies determines the count:
     ///
     /// 1. If `names` contains source topics, their count is used.
-    /// 2. If the application has fixed the count of any repartition topic, that count is used.
+    /// 2. If the application has fixed the count of any repartition topic of the topology, that
+    ///    count is used. As in Kafka, the topic does not have to be in `names`.
     /// 3. The largest count of the repartition topics in `names` is used.
     fn copartition(
         &mut self,
@@ -280,14 +274,7 @@ impl<'a> Configurator<'a> {
         let common = if !sources.is_empty() {
             self.common_count(&sources)?
         } else if !repartition.fixed.is_empty() {
-            // As in Kafka, this includes fixed topics that are not copartitioned. Copartitioning
-            // does not change fixed counts, so they are compared only once.
-            let count = match repartition.common_fixed_count {
-                Some(count) => count,
-                None => self.common_count(&repartition.fixed)?,
-            };
-            repartition.common_fixed_count = Some(count);
-            count
+            self.common_fixed_count(repartition)?
         } else if let Some(largest) = self.largest_count(&internal) {
             largest
         } else {
@@ -301,6 +288,21 @@ impl<'a> Configurator<'a> {
             self.computed.insert(name.to_owned(), common);
         }
         Ok(())
+    }
+
+    /// Returns the common partition count of all fixed topics, and caches it in `repartition`.
+    /// Copartitioning does not change fixed counts, so they are compared only once.
+    fn common_fixed_count(
+        &self,
+        repartition: &mut RepartitionTopics<'_>,
+    ) -> Result<i32, TopologyError> {
+        if let Some(count) = repartition.common_fixed_count {
+            return Ok(count);
+        }
+
+        let count = self.common_count(&repartition.fixed)?;
+        repartition.common_fixed_count = Some(count);
+        Ok(count)
     }
 
     fn largest_count(&self, names: &BTreeSet<&str>) -> Option<i32> {
@@ -349,7 +351,9 @@ impl<'a> Configurator<'a> {
 
     /// Returns the number of tasks of each subtopology, which is the partition count of its largest
     /// input. Its changelog topics receive the same count.
-    fn count_tasks(&mut self) -> Result<BTreeMap<String, i32>, HeartbeatError> {
+    fn count_tasks_and_changelog_partitions(
+        &mut self,
+    ) -> Result<BTreeMap<String, i32>, HeartbeatError> {
         let mut task_counts = BTreeMap::new();
         for (id, subtopology) in &self.topology.subtopologies {
             let largest = input_topics(subtopology)
@@ -378,6 +382,12 @@ struct Visit {
 }
 
 /// The visits that [`Configurator::count_repartition_topics`] has yet to make, in Kafka's order.
+///
+/// Kafka visits all subtopologies in repeated rounds. The order affects the result: a subtopology
+/// passes a count to its sinks as soon as any input has one, even if a larger input follows later.
+///
+/// Full rounds take quadratic time, and a topology can be as large as a request. After the first
+/// round, the queue therefore contains only the subtopologies whose input has received a count.
 struct VisitQueue<'a> {
     visits: BTreeSet<Visit>,
     /// The subtopologies that have not passed a count to their sinks yet, by position.

@@ -58,7 +58,7 @@ pub(super) enum AssignmentHold {
 /// The inputs of one heartbeat, and the results that it has produced so far.
 pub(super) struct MemberUpdate<'a> {
     pub group: &'a StreamsGroup,
-    /// The group does not exist yet.
+    /// No group of any type has this id yet.
     pub is_new_group: bool,
     pub topics: &'a Topics,
     pub config: &'a StreamsGroupConfig,
@@ -86,6 +86,14 @@ pub(super) struct HeartbeatResult {
     pub offsets: Option<ReportedOffsets>,
 }
 
+/// The topology of the group, with its configuration for the current topics.
+struct AppliedTopology {
+    topology: Arc<Topology>,
+    configured: Arc<Configured>,
+    /// The metadata hash that the group must have after this heartbeat.
+    metadata_hash: i64,
+}
+
 /// The target assignment of one member.
 #[derive(Default)]
 struct Target {
@@ -100,54 +108,43 @@ impl MemberUpdate<'_> {
         mut self,
         request: &StreamsHeartbeat,
     ) -> Result<HeartbeatResult, HeartbeatError> {
-        let stored = self.stored_member(request)?;
+        // Apply the request to a copy of the member.
+        let stored = if request.member_epoch == JOIN_EPOCH {
+            self.admit_member(request)?
+        } else {
+            self.existing_member(request)?
+        };
         let mut member = stored.clone();
         apply_request(&mut member, request);
         if member != stored {
             self.records.push(member.metadata_record(&self.group.id));
         }
 
+        // Derive the tasks of the group, and validate what the member reports about them.
         let topology = self.resolve_topology(&member, request)?;
-        let (hash, configured) = self.configure_topology(&topology)?;
-        // The reported tasks are only checked once all topics exist. While a source topic is
-        // missing, for example, the group has no tasks, and each task that a member still runs
-        // would count as unknown.
-        if configured.is_ready() {
-            check_tasks(request, &configured)?;
-        }
+        let applied = self.apply_topology(topology)?;
+        check_tasks(request, &applied.configured)?;
         self.offsets = self.group.offsets_after(request)?;
 
         // Advance the group epoch, then the assignment epoch, then the member epoch.
         let needs_rebalance = self.needs_rebalance(request, &stored, &member);
-        let group_epoch = self.update_group_epoch(needs_rebalance, hash, &topology, &configured);
-        let target = self.update_target_assignment(group_epoch, &member, &topology, &configured);
+        let group_epoch = self.update_group_epoch(needs_rebalance, &applied);
+        let target = self.update_target_assignment(group_epoch, &member, &applied);
         let has_new_assignment = self.reconcile(&mut member, &target, request)?;
 
-        let has_new_tasks = member.assigned != stored.assigned;
-        if changes_endpoint_partitions(&stored, &member, has_new_tasks) {
-            // The next response to each member then includes all endpoints.
-            self.volatile.endpoint_epoch = self.volatile.endpoint_epoch.wrapping_add(1);
-        }
-        if request.shutdown_application {
-            self.volatile.request_shutdown(&member.id);
-        }
+        self.update_volatile_state(request, &stored, &member);
+        self.report_problems(&member, &applied.configured);
 
-        // The response omits the tasks if the member already knows them.
         let is_target_current = target.epoch >= group_epoch;
-        let sends_tasks = request.member_epoch == JOIN_EPOCH
-            || has_new_tasks
-            || (is_target_current && has_missed_response(request, &member));
-
-        self.report_problems(&member, &configured);
         let response = StreamsHeartbeatResponse {
             member_epoch: member.epoch,
             heartbeat_interval_ms: self.config.heartbeat_interval_ms,
             task_offset_interval_ms: self.config.task_offset_interval_ms,
             acceptable_recovery_lag: self.config.acceptable_recovery_lag,
-            tasks: sends_tasks.then(|| member.assigned.sets()),
+            tasks: tasks_to_send(request, &stored, &member, is_target_current),
             endpoint_epoch: self.endpoint_epoch_to_send(),
-            endpoints: self.endpoints_to_send(request, &member, &topology, &configured),
-            missing_topics: configured.missing_topics.clone(),
+            endpoints: self.endpoints_to_send(request, &member, &applied),
+            missing_topics: applied.configured.missing_topics.clone(),
             status: self.status,
         };
         Ok(HeartbeatResult {
@@ -160,6 +157,22 @@ impl MemberUpdate<'_> {
         })
     }
 
+    /// Notes what the other members learn with their next heartbeats: a change of the endpoints,
+    /// and a request to shut down.
+    fn update_volatile_state(
+        &mut self,
+        request: &StreamsHeartbeat,
+        stored: &Member,
+        updated: &Member,
+    ) {
+        if changes_endpoint_partitions(stored, updated) {
+            self.volatile.endpoint_epoch = self.volatile.endpoint_epoch.wrapping_add(1);
+        }
+        if request.shutdown_application {
+            self.volatile.request_shutdown(&updated.id);
+        }
+    }
+
     /// Adds a status for each condition that keeps the member from running as configured.
     fn report_problems(&mut self, member: &Member, configured: &Configured) {
         self.status.extend(configured.problem.clone());
@@ -169,8 +182,8 @@ impl MemberUpdate<'_> {
 
     /// Returns the endpoint epoch that the group has after this heartbeat.
     fn endpoint_epoch_to_send(&self) -> i32 {
-        // The in-memory state of a new group is only kept after the first records of the group
-        // are written, so the endpoint epoch is still 0.
+        // The volatile state of the heartbeat that creates a group is discarded, because the group
+        // is not stored yet. The group therefore starts with the initial endpoint epoch.
         if self.is_new_group {
             0
         } else {
@@ -183,31 +196,26 @@ impl MemberUpdate<'_> {
         &self,
         request: &StreamsHeartbeat,
         member: &Member,
-        topology: &Topology,
-        configured: &Configured,
+        applied: &AppliedTopology,
     ) -> Option<Vec<EndpointPartitions>> {
         if request.endpoint_epoch == self.volatile.endpoint_epoch {
             return None;
         }
         // Without task counts, the topics do not match the topology, and there is nothing to route.
-        if configured.task_counts.is_empty() {
+        if applied.configured.task_counts.is_empty() {
             return None;
         }
 
         Some(endpoints::of_members(
             self.group,
             member,
-            topology,
+            &applied.topology,
             self.topics,
         ))
     }
 
-    /// Returns the member as it was before this heartbeat.
-    fn stored_member(&mut self, request: &StreamsHeartbeat) -> Result<Member, HeartbeatError> {
-        if request.member_epoch == JOIN_EPOCH {
-            return self.joining_member(request);
-        }
-
+    /// Returns the sender of a heartbeat other than a join, after checking its member epoch.
+    fn existing_member(&self, request: &StreamsHeartbeat) -> Result<Member, HeartbeatError> {
         let member = find_sender(self.group, request)?;
         let owned = request.owned.as_ref();
         // A member that has missed a response sends its previous epoch. That is accepted only if
@@ -220,9 +228,9 @@ impl MemberUpdate<'_> {
         }
     }
 
-    /// Returns the member of a join: a new member, a known member that rejoins, or the successor of
-    /// a static member.
-    fn joining_member(&mut self, request: &StreamsHeartbeat) -> Result<Member, HeartbeatError> {
+    /// Admits the sender of a join. Returns a new member, a known member that rejoins, or the
+    /// successor of a static member. Only the last case adds records.
+    fn admit_member(&mut self, request: &StreamsHeartbeat) -> Result<Member, HeartbeatError> {
         let group = self.group;
         let id = request.member_id.as_str();
         let instance_id = request.instance_id.as_deref();
@@ -322,39 +330,57 @@ impl MemberUpdate<'_> {
         Ok(Arc::new(Topology::from_record(requested.clone())))
     }
 
-    /// Returns the metadata hash and the configured topology. The hash is only recomputed when the
-    /// topics have changed, and the configuration only when the hash has changed.
-    fn configure_topology(
+    /// Applies the topology to the current topics.
+    fn apply_topology(
         &mut self,
-        topology: &Topology,
-    ) -> Result<(i64, Arc<Configured>), HeartbeatError> {
-        let volatile = &mut self.volatile;
-        let stored_hash = self.group.metadata_hash;
+        topology: Arc<Topology>,
+    ) -> Result<AppliedTopology, HeartbeatError> {
+        // Usually, no topic has changed since an earlier heartbeat has confirmed the group's hash.
         let topics_version = self.topics.version();
-        if let Some(cached) = &volatile.configured
-            && volatile.checked_topics_version == Some(topics_version)
+        if self.volatile.checked_topics_version == Some(topics_version)
+            && let Some(cached) = &self.volatile.configured
         {
-            return Ok((stored_hash, cached.clone()));
+            return Ok(AppliedTopology {
+                topology,
+                configured: cached.clone(),
+                metadata_hash: self.group.metadata_hash,
+            });
         }
 
-        // A new hash only reaches the group when the record of the next group epoch is replayed,
-        // and the write of that record may fail. The topics version therefore counts as checked
-        // only if the group already has this hash. Otherwise, the shortcut above would return the
-        // old hash to later heartbeats, and the change of the topics would be missed.
         let hash = metadata_hash::of_topics(topology.required_topics(), self.topics);
-        volatile.checked_topics_version = (hash == stored_hash).then_some(topics_version);
-        if let Some(cached) = &volatile.configured
+
+        // A different hash still has to be written, and that write may fail. Later heartbeats must
+        // therefore repeat the comparison until the group has the hash.
+        let is_hash_confirmed = hash == self.group.metadata_hash;
+        self.volatile.checked_topics_version = is_hash_confirmed.then_some(topics_version);
+
+        let configured = self.refresh_configuration(&topology, hash)?;
+        Ok(AppliedTopology {
+            topology,
+            configured,
+            metadata_hash: hash,
+        })
+    }
+
+    /// Returns the configured topology for a metadata hash. Recomputes and caches it, unless the
+    /// cached one was derived from the same hash.
+    fn refresh_configuration(
+        &mut self,
+        topology: &Topology,
+        hash: i64,
+    ) -> Result<Arc<Configured>, HeartbeatError> {
+        if let Some(cached) = &self.volatile.configured
             && cached.metadata_hash == hash
         {
-            return Ok((hash, cached.clone()));
+            return Ok(cached.clone());
         }
 
         let mut configured = configure(topology, self.topics)?;
         configured.metadata_hash = hash;
 
         let configured = Arc::new(configured);
-        volatile.configured = Some(configured.clone());
-        Ok((hash, configured))
+        self.volatile.configured = Some(configured.clone());
+        Ok(configured)
     }
 
     /// Returns whether the changes of a member require a new assignment. A static member that
@@ -370,25 +396,24 @@ impl MemberUpdate<'_> {
             return updated != stored;
         }
 
-        // A static member that joins for the first time needs tasks. A static member that restarts
-        // also has a member id that the group does not know. The two differ in `stored`: after a
-        // restart, it already has the instance id of the member that it replaces.
-        let is_new = stored.instance_id.is_none() && self.group.member(&stored.id).is_none();
-        is_new || updated.differs_for_assignor(stored)
+        // A static member that restarts has inherited the instance id of the member that it
+        // replaces. Only a member that joins for the first time has no tasks to take over.
+        let has_known_instance_id = stored.instance_id.is_some();
+        let has_known_member_id = self.group.member(&stored.id).is_some();
+        if !has_known_instance_id && !has_known_member_id {
+            return true;
+        }
+
+        updated.differs_for_assignor(stored)
     }
 
     /// Increments the group epoch if an input of the assignor has changed. Returns the group epoch
     /// after this heartbeat.
-    fn update_group_epoch(
-        &mut self,
-        needs_rebalance: bool,
-        hash: i64,
-        topology: &Topology,
-        configured: &Configured,
-    ) -> i32 {
+    fn update_group_epoch(&mut self, needs_rebalance: bool, applied: &AppliedTopology) -> i32 {
         let group = self.group;
-        let validated_epoch = if configured.is_ready() {
-            topology.epoch
+        let hash = applied.metadata_hash;
+        let validated_epoch = if applied.configured.is_ready() {
+            applied.topology.epoch
         } else {
             NO_VALIDATED_EPOCH
         };
@@ -414,8 +439,7 @@ impl MemberUpdate<'_> {
         &mut self,
         group_epoch: i32,
         member: &Member,
-        topology: &Topology,
-        configured: &Configured,
+        applied: &AppliedTopology,
     ) -> Target {
         let group = self.group;
 
@@ -432,7 +456,7 @@ impl MemberUpdate<'_> {
         let is_target_outdated = group.assignment_epoch < group_epoch;
         if is_target_outdated {
             match self.reason_to_keep_target() {
-                None => return self.assign(group_epoch, member, topology, configured),
+                None => return self.assign(group_epoch, member, applied),
                 Some(reason) => self.report_delay(reason),
             }
         }
@@ -467,17 +491,11 @@ impl MemberUpdate<'_> {
 
     /// Computes the target assignment of all members and adds its records. Returns the target of
     /// `member`.
-    fn assign(
-        &mut self,
-        epoch: i32,
-        member: &Member,
-        topology: &Topology,
-        configured: &Configured,
-    ) -> Target {
+    fn assign(&mut self, epoch: i32, member: &Member, applied: &AppliedTopology) -> Target {
         let input = AssignorInput {
             group: self.group,
-            topology,
-            configured,
+            topology: &applied.topology,
+            configured: &applied.configured,
             standby_replicas: usize::try_from(self.config.num_standby_replicas).unwrap_or_default(),
             updated_member: Some(member),
             updated_offsets: self.offsets.as_ref(),
@@ -636,21 +654,35 @@ impl AssignorInput<'_> {
     }
 }
 
-/// Returns whether the member reports other tasks than it was assigned, as it does if the response
-/// with its last assignment was lost. The caller then sends the tasks again, unless a new target
-/// assignment is pending. In Kafka, such a member runs the wrong tasks until its assignment
-/// changes.
-fn has_missed_response(request: &StreamsHeartbeat, member: &Member) -> bool {
-    request
-        .owned
-        .as_ref()
-        .is_some_and(|owned| *owned != member.assigned.sets())
+/// Returns the tasks for the response, or `None` if the member already knows them.
+fn tasks_to_send(
+    request: &StreamsHeartbeat,
+    stored: &Member,
+    updated: &Member,
+    is_target_current: bool,
+) -> Option<TaskSets> {
+    if request.member_epoch == JOIN_EPOCH || updated.assigned != stored.assigned {
+        return Some(updated.assigned.sets());
+    }
+
+    // Unchanged tasks are not repeated while a new target assignment is pending.
+    if !is_target_current {
+        return None;
+    }
+
+    // A member reports other tasks than it was assigned if the response with its last assignment
+    // was lost. It receives them again. In Kafka, it runs the wrong tasks until they change.
+    let reported = request.owned.as_ref()?;
+    let assigned = updated.assigned.sets();
+    (*reported != assigned).then_some(assigned)
 }
 
 /// Returns whether the member's endpoint has changed, or the partitions that can be queried at it.
-fn changes_endpoint_partitions(stored: &Member, updated: &Member, has_new_tasks: bool) -> bool {
+fn changes_endpoint_partitions(stored: &Member, updated: &Member) -> bool {
     let endpoint = &updated.details.user_endpoint;
-    *endpoint != stored.details.user_endpoint || (has_new_tasks && endpoint.is_some())
+    let has_new_endpoint = *endpoint != stored.details.user_endpoint;
+    let has_new_tasks = updated.assigned != stored.assigned;
+    has_new_endpoint || (endpoint.is_some() && has_new_tasks)
 }
 
 /// Returns the status that makes all members shut down, if a member has requested it.
@@ -723,6 +755,12 @@ fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
 
 /// Checks that the tasks in the request exist.
 fn check_tasks(request: &StreamsHeartbeat, configured: &Configured) -> Result<(), HeartbeatError> {
+    // The check needs all topics. While a source topic is missing, for example, the group has no
+    // tasks, and each task that a member still runs would count as unknown.
+    if !configured.is_ready() {
+        return Ok(());
+    }
+
     for task in request.owned.iter().flat_map(TaskSets::all) {
         if !configured.has_task(task) {
             let message = format!("Unknown task {}_{}.", task.subtopology, task.partition);

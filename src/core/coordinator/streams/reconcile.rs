@@ -71,7 +71,8 @@ impl Reconciliation<'_> {
 
             // The target is new, or other members may have released tasks in the meantime.
             MemberState::Stable | MemberState::UnreleasedPartitions => {
-                self.advance(member, member.epoch)
+                let revocation_epoch = member.epoch;
+                self.advance(member, revocation_epoch);
             }
 
             // The member has not confirmed the revocation yet.
@@ -80,7 +81,8 @@ impl Reconciliation<'_> {
             // The member has confirmed the revocation. If a newer target requires another one, that
             // revocation takes place in the next member epoch, as in Kafka.
             MemberState::UnrevokedPartitions => {
-                self.advance(member, member.epoch.saturating_add(1))
+                let revocation_epoch = member.epoch.saturating_add(1);
+                self.advance(member, revocation_epoch);
             }
 
             // A member in an unknown state can only continue if it owns no tasks.
@@ -98,14 +100,14 @@ impl Reconciliation<'_> {
         self.owned.is_none_or(|owned| owned.has_any(revoked))
     }
 
-    /// Moves the member towards its target. It stays in `epoch` while it has tasks to revoke, and
-    /// otherwise advances to the target epoch.
-    fn advance(&self, member: &mut Member, epoch: i32) {
+    /// Moves the member towards its target. A member with tasks to revoke gets `revocation_epoch`
+    /// as its member epoch. Any other member advances to the target epoch.
+    fn advance(&self, member: &mut Member, revocation_epoch: i32) {
         let difference = self.difference(member);
         // If the request shows that the member owns none of the revoked tasks, there is no
         // confirmation to wait for, and the member advances at once.
         if !difference.revoked.is_empty() && self.may_own(&difference.revoked) {
-            member.start_revocation(epoch, difference.retained, difference.revoked);
+            member.start_revocation(revocation_epoch, difference.retained, difference.revoked);
             return;
         }
 
@@ -136,7 +138,8 @@ impl Reconciliation<'_> {
     }
 
     /// Divides the current tasks into retained and revoked ones. A standby or warm-up task that is
-    /// to become active is retained.
+    /// to become active is retained. One that changes between these two roles counts as revoked
+    /// until a later step finds that the member can take the new role.
     fn split_current_tasks(&self, member: &Member, difference: &mut Difference) {
         let current = &member.assigned;
         let target = self.target;
@@ -198,9 +201,10 @@ impl Reconciliation<'_> {
 
             // A task that only changes its role counts as retained, so that the member keeps it
             // during a revocation.
+            let was_warmup = difference.revoked.warmup.contains(task);
             if is_demoted {
                 difference.retained.standby.insert(task.clone());
-            } else if difference.revoked.warmup.contains(task) {
+            } else if was_warmup {
                 difference.revoked.warmup.remove(task);
                 difference.retained.standby.insert(task.clone());
             } else {
@@ -223,8 +227,9 @@ impl Reconciliation<'_> {
             }
 
             // A standby that becomes a warm-up task only changes its role, so it is not revoked.
-            let was_standby = difference.revoked.standby.remove(task);
+            let was_standby = difference.revoked.standby.contains(task);
             if was_standby {
+                difference.revoked.standby.remove(task);
                 difference.retained.warmup.insert(task.clone());
             } else {
                 difference.added.warmup.insert(task.clone());

@@ -117,24 +117,26 @@ impl GroupShard {
             None => return Err(self.no_streams_group_error(request)),
         };
 
-        let classic_groups = &self.groups;
-        let is_stored = self.streams.contains(id);
-        let replaces_classic_group = !is_stored && classic_groups.contains_key(id);
+        // If the join replaces an empty classic group, the tombstone of that group comes first.
+        let has_streams_group = self.streams.contains(id);
+        let has_classic_group = self.groups.contains_key(id);
         let mut records = Vec::new();
-        if replaces_classic_group {
+        if !has_streams_group && has_classic_group {
             records.push(Record::GroupMetadata(group.key(), None));
         }
 
         let delay = self.initial_rebalance_delay(group, config);
-        let hold = match delay {
-            InitialDelay::Starting | InitialDelay::Running => Some(AssignmentHold::InitialDelay),
-            InitialDelay::Inactive if self.is_oversized(id, now) => Some(AssignmentHold::Oversized),
-            InitialDelay::Inactive => None,
+        let hold = if delay != InitialDelay::Inactive {
+            Some(AssignmentHold::InitialDelay)
+        } else if self.is_oversized(id, now) {
+            Some(AssignmentHold::Oversized)
+        } else {
+            None
         };
 
         let update = MemberUpdate {
             group,
-            is_new_group: !is_stored && !replaces_classic_group,
+            is_new_group: !has_streams_group && !has_classic_group,
             topics: &self.topics,
             config,
             executor: self.config.executor,
@@ -161,12 +163,11 @@ impl GroupShard {
         group: &StreamsGroup,
         config: &StreamsGroupConfig,
     ) -> InitialDelay {
-        let owner = initial_delay_owner(&group.id);
-
-        if self
+        let is_running = self
             .member_timers
-            .is_running(Wait::FirstAssignment, &group.id, owner)
-        {
+            .is_running(Wait::FirstAssignment, &group.id, &group.id);
+
+        if is_running {
             InitialDelay::Running
         } else if group.is_empty() && config.initial_rebalance_delay_ms > 0 {
             InitialDelay::Starting
@@ -175,17 +176,17 @@ impl GroupShard {
         }
     }
 
-    /// Starts the timer that calls `first_assignment`.
+    /// Starts the timer that calls `first_assignment`. Timers are keyed by a group id and a member
+    /// id. This one belongs to no member, so its key has the group id twice.
     fn start_initial_rebalance_delay(
         &mut self,
         id: &Arc<str>,
         config: &StreamsGroupConfig,
         now: Now,
     ) {
-        let owner = initial_delay_owner(id);
         let delay_ms = config.initial_rebalance_delay_ms;
         self.member_timers
-            .start(Wait::FirstAssignment, id, owner, delay_ms, now);
+            .start(Wait::FirstAssignment, id, id, delay_ms, now);
     }
 
     /// Extends the member's session. A new assignment also starts the revocation timeout if the
@@ -203,7 +204,7 @@ impl GroupShard {
             .start(Wait::Session, id, &member.id, timeout_ms, now);
 
         if result.has_new_assignment {
-            self.member_timers.revocation(id, member, now);
+            self.member_timers.update_revocation(id, member, now);
         }
     }
 
@@ -285,12 +286,6 @@ impl GroupShard {
             first_assignment_records(group, configured, self.config.executor, now.wall_ms);
         self.write_outcome(id, GroupOutcome::records(records))
     }
-}
-
-/// Returns the member id in the key of the initial rebalance delay's timer. Each timer is keyed by
-/// a group and a member, but this one belongs to no member, so the group id stands in.
-fn initial_delay_owner(group_id: &Arc<str>) -> &Arc<str> {
-    group_id
 }
 
 /// Returns the response to a member that leaves. Only the member epoch has a meaning.

@@ -19,6 +19,14 @@ use super::shard::{Entry, TransactionConfig, TransactionShard};
 use super::state::{NO_PRODUCER_EPOCH, NO_TIMEOUT_MS, State, Transaction, is_exhausted};
 use crate::machine::{Now, Outcome, Token};
 
+/// Reason why no session can start.
+enum NoSession {
+    /// Another producer has taken over the transactional id.
+    Fenced,
+    /// The producer id is exhausted, and the request contains no unused one.
+    NeedsProducerId,
+}
+
 impl TransactionShard {
     /// Handles InitProducerId for a transactional id.
     pub(super) fn init_producer_id(
@@ -57,30 +65,28 @@ impl TransactionShard {
         }
 
         let current = &entry.current;
-        let step = if current.state == State::Ongoing {
-            self.abort_before_init(current, request, now)
-        } else {
-            next_session(current, request, timeout_ms, now.wall_ms).map(with_initialized_response)
-        };
-        match step {
-            Ok((next, response)) => self.write(id, next, Some((token, response))),
-            Err(response) => Outcome::respond(token, response),
+        if current.state == State::Ongoing {
+            // The open transaction of the previous session is aborted first, with an epoch of its
+            // own that fences the previous producer. The new producer retries, and its session
+            // starts when the abort is complete.
+            let Ok(abort) = self.fencing_abort(current, request.fresh_producer_id, now) else {
+                return Outcome::respond(token, Response::NeedsProducerId);
+            };
+            let response = Response::Failed(ErrorCode::ConcurrentTransactions);
+            return self.write(id, abort, Some((token, response)));
         }
-    }
 
-    /// Returns the state that aborts the open transaction of the previous session, with the
-    /// response CONCURRENT_TRANSACTIONS. The new producer retries, and its session starts when the
-    /// abort is complete. The abort uses an epoch of its own, which fences the previous producer.
-    fn abort_before_init(
-        &self,
-        current: &Transaction,
-        request: &InitProducerId,
-        now: Now,
-    ) -> Result<(Transaction, Response), Response> {
-        let Ok(next) = self.fencing_abort(current, request.fresh_producer_id, now) else {
-            return Err(Response::NeedsProducerId);
-        };
-        Ok((next, Response::Failed(ErrorCode::ConcurrentTransactions)))
+        match next_session(current, request, timeout_ms, now.wall_ms) {
+            Ok(session) => {
+                let response = Response::Initialized {
+                    producer_id: session.producer_id,
+                    producer_epoch: session.producer_epoch,
+                };
+                self.write(id, session, Some((token, response)))
+            }
+            Err(NoSession::Fenced) => fail(ErrorCode::ProducerFenced),
+            Err(NoSession::NeedsProducerId) => Outcome::respond(token, Response::NeedsProducerId),
+        }
     }
 }
 
@@ -111,26 +117,30 @@ impl TransactionConfig {
 }
 
 /// Returns whether a producer may continue with the id that it sent, because no other producer has
-/// started since. The previous producer id is also valid if its epochs were exhausted: the response
-/// with the new id may have been lost. An entry without an epoch accepts any id. It was just
-/// created, for example because the transactional id had expired, and has no producer to protect.
+/// started since.
 fn is_valid_producer_id(current: &Transaction, expected: Option<(i64, i16)>) -> bool {
     let Some((producer_id, epoch)) = expected else {
         return true;
     };
 
-    current.producer_epoch == NO_PRODUCER_EPOCH
-        || producer_id == current.producer_id
-        || (producer_id == current.previous_producer_id && is_exhausted(epoch))
+    // An entry without an epoch was just created, for example because the transactional id had
+    // expired. It has no producer to protect.
+    if current.producer_epoch == NO_PRODUCER_EPOCH {
+        return true;
+    }
+
+    // A producer still sends its exhausted id if the response with the new id was lost.
+    let has_missed_rotation = producer_id == current.previous_producer_id && is_exhausted(epoch);
+    producer_id == current.producer_id || has_missed_rotation
 }
 
-/// Returns the state for the producer's new session, or the response if no session can start.
+/// Returns the state for the producer's new session.
 fn next_session(
     current: &Transaction,
     request: &InitProducerId,
     timeout_ms: i32,
     now_ms: i64,
-) -> Result<Transaction, Response> {
+) -> Result<Transaction, NoSession> {
     let epoch = current.producer_epoch;
 
     // A producer that has sent no epoch needs no protection against a lost response: its retry
@@ -151,7 +161,7 @@ fn next_session(
         return Ok(current.initialized(epoch, current.last_producer_epoch, timeout_ms, now_ms));
     }
 
-    Err(Response::Failed(ErrorCode::ProducerFenced))
+    Err(NoSession::Fenced)
 }
 
 /// Returns the state for a session with the next epoch, or with a new producer id if the current
@@ -165,21 +175,14 @@ fn session_with_next_epoch(
     last_epoch: i16,
     timeout_ms: i32,
     now_ms: i64,
-) -> Result<Transaction, Response> {
+) -> Result<Transaction, NoSession> {
     if current.is_epoch_exhausted() {
-        let producer_id = request.fresh_producer_id.ok_or(Response::NeedsProducerId)?;
+        let producer_id = request
+            .fresh_producer_id
+            .ok_or(NoSession::NeedsProducerId)?;
         return Ok(current.rotated(producer_id, last_epoch, timeout_ms, now_ms));
     }
 
     let epoch = current.producer_epoch;
     Ok(current.initialized(epoch + 1, last_epoch, timeout_ms, now_ms))
-}
-
-/// Pairs the state of a new session with the response that announces it to the producer.
-fn with_initialized_response(session: Transaction) -> (Transaction, Response) {
-    let response = Response::Initialized {
-        producer_id: session.producer_id,
-        producer_epoch: session.producer_epoch,
-    };
-    (session, response)
 }

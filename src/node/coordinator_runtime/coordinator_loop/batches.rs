@@ -30,6 +30,24 @@ pub(super) struct Unit<M: Machine> {
     size_bytes: usize,
 }
 
+/// The responses and the action of records that were not committed, and the error to report.
+pub(super) struct FailedWrite<M: Machine> {
+    pub delayed_responses: Vec<(Token, M::Response)>,
+    pub then: AfterCommit<M>,
+    pub error: ErrorCode,
+}
+
+impl<M: Machine> FailedWrite<M> {
+    /// Returns the failure of records that exceed a size limit.
+    fn too_large(delayed_responses: Vec<(Token, M::Response)>, then: AfterCommit<M>) -> Self {
+        Self {
+            delayed_responses,
+            then,
+            error: ErrorCode::UnknownServerError,
+        }
+    }
+}
+
 /// Converts the outcome of a command to units that are appended as a whole. There is one unit,
 /// unless the records may be split and are too large for one batch.
 pub(super) fn units<M: Machine>(
@@ -52,11 +70,7 @@ pub(super) fn units<M: Machine>(
     let Some(encoded) = encode_all::<M>(&records, bytes_max) else {
         // The records are too large, or a string or an array of the request is too long for its
         // field. Only this request fails.
-        return Err(FailedWrite {
-            delayed_responses,
-            then,
-            error: ErrorCode::UnknownServerError,
-        });
+        return Err(FailedWrite::too_large(delayed_responses, then));
     };
 
     let size_bytes: usize = encoded.iter().map(size_in_batch).sum();
@@ -71,22 +85,17 @@ pub(super) fn units<M: Machine>(
         }]);
     }
 
+    // Only splittable records get here, because the encoding of others has stopped at `capacity`.
     let mut units = split(records, encoded, &then, transaction, capacity);
 
-    // The responses wait for the last unit, which is committed after the others.
-    match units.last_mut() {
-        Some(last) if last.size_bytes <= capacity => {
-            last.delayed_responses = delayed_responses;
-            last.then = then;
-            Ok(units)
-        }
-        // The last record alone is larger than a batch.
-        _ => Err(FailedWrite {
-            delayed_responses,
-            then,
-            error: ErrorCode::UnknownServerError,
-        }),
-    }
+    // The responses wait for the last unit, which is committed after the others. It exceeds the
+    // capacity only if its single record is larger than a batch.
+    let Some(last) = units.last_mut().filter(|last| last.size_bytes <= capacity) else {
+        return Err(FailedWrite::too_large(delayed_responses, then));
+    };
+    last.delayed_responses = delayed_responses;
+    last.then = then;
+    Ok(units)
 }
 
 /// Distributes the records over units of at most `capacity` bytes, without responses. A record that
@@ -121,7 +130,8 @@ fn split<M: Machine>(
 }
 
 /// Encodes the records. Returns `None` if one cannot be encoded, or as soon as they exceed
-/// `bytes_max`: each may repeat a long id that the request contains only once.
+/// `bytes_max`. The early stop limits the memory: a small request can produce huge records, because
+/// each record may repeat a long id that the request contains only once.
 fn encode_all<M: Machine>(records: &[M::Record], bytes_max: usize) -> Option<Vec<Encoded>> {
     let mut all = Vec::new();
     let mut bytes_left = bytes_max;
@@ -135,13 +145,6 @@ fn encode_all<M: Machine>(records: &[M::Record], bytes_max: usize) -> Option<Vec
 
 fn size_in_batch(record: &Encoded) -> usize {
     record.size_bytes() + RECORD_OVERHEAD_BYTES
-}
-
-/// The responses and the action of records that were not committed, and the error to report.
-pub(super) struct FailedWrite<M: Machine> {
-    pub delayed_responses: Vec<(Token, M::Response)>,
-    pub then: AfterCommit<M>,
-    pub error: ErrorCode,
 }
 
 /// Returns the action for the units before the last one. Each unit replays its own records, but the
@@ -166,15 +169,14 @@ pub(super) fn next_batch<M: Machine>(
     for unit in units.iter() {
         size_bytes += unit.size_bytes;
         let fits = size_bytes <= batch_bytes_max && unit.transaction == transaction;
-        if !fits {
+        // A first unit that is too large is taken anyway, so that its append fails and it does not
+        // block the queue.
+        if !fits && count > 0 {
             break;
         }
         count += 1;
     }
 
-    // A first unit that is too large is taken anyway, so that its append fails and it does not
-    // block the queue. The `min` covers an empty queue.
-    let count = count.max(1).min(units.len());
     units.drain(..count).collect()
 }
 

@@ -8,7 +8,7 @@
 //!
 //! Clients can write arbitrary records to the internal topics. A record that cannot be decoded is
 //! therefore ignored, but only if the checksum of its batch is valid. Otherwise the log is damaged,
-//! and the load fails (decision 17).
+//! and the load fails (see decision 17 in `docs/decisions`).
 
 #![deny(clippy::indexing_slicing)]
 
@@ -30,7 +30,7 @@ const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 /// `producer_id` of records outside a transaction.
 const NO_PRODUCER: i64 = -1;
 /// A log with fewer offsets is replayed in a single pass.
-const FEW_OFFSETS: i64 = 1000;
+const TWO_PASS_OFFSETS_MIN: i64 = 1000;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
@@ -129,7 +129,7 @@ struct LogRange<'a, J> {
 impl<J: CoordinatorLog> LogRange<'_, J> {
     /// First pass: finds the superseded records.
     fn find_superseded<M: Machine>(&self) -> Result<SupersededRecords, LoadError> {
-        if self.end - self.start < FEW_OFFSETS {
+        if self.end - self.start < TWO_PASS_OFFSETS_MIN {
             return Ok(SupersededRecords::none());
         }
 
@@ -190,7 +190,13 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
             }
 
             let mut bytes = buffer.as_slice();
-            while let Some(batch) = take_batch(&mut bytes, next_offset, read_offset)? {
+            while let Some(batch_bytes) = take_complete_batch(&mut bytes) {
+                let header = AnyBatch::parse(batch_bytes).map_err(|error| LoadError::Batch {
+                    offset: next_offset,
+                    error,
+                })?;
+                let batch = BatchToReplay::new(header, batch_bytes, read_offset);
+
                 // The range can end before the log does, if only the committed part is loaded.
                 if batch.header.next_offset() > self.end {
                     return Ok(());
@@ -307,17 +313,27 @@ impl<M: Machine> Loader<M> {
     }
 }
 
-/// A complete batch, and the offset of its first record to replay: the first batch may begin before
-/// the log start offset.
+/// A complete batch from a read of the log.
 struct BatchToReplay<'a> {
     header: AnyBatch,
     bytes: &'a [u8],
-    from: i64,
+    /// Offset at which the read has started. Earlier records are not replayed; the first batch of
+    /// the log may begin before the log start offset.
+    read_offset: i64,
     /// Computed on demand, because only a record that cannot be decoded needs it.
     has_valid_crc: OnceCell<bool>,
 }
 
-impl BatchToReplay<'_> {
+impl<'a> BatchToReplay<'a> {
+    fn new(header: AnyBatch, bytes: &'a [u8], read_offset: i64) -> Self {
+        Self {
+            header,
+            bytes,
+            read_offset,
+            has_valid_crc: OnceCell::new(),
+        }
+    }
+
     fn has_valid_crc(&self) -> bool {
         *self
             .has_valid_crc
@@ -335,7 +351,7 @@ impl BatchToReplay<'_> {
         }
     }
 
-    /// Calls `visit` for each record from `from` on, until it fails.
+    /// Calls `visit` for each record from `read_offset` on, until it fails.
     fn each_record(
         &self,
         mut visit: impl FnMut(&RecordView<'_>) -> Result<(), LoadError>,
@@ -344,7 +360,7 @@ impl BatchToReplay<'_> {
         // skipped.
         let mut visited = Ok(());
         visit_records(self.bytes, DECOMPRESSED_BYTES_MAX, |record| {
-            if record.offset >= self.from && visited.is_ok() {
+            if record.offset >= self.read_offset && visited.is_ok() {
                 visited = visit(&record);
             }
         })
@@ -354,48 +370,28 @@ impl BatchToReplay<'_> {
 
     fn invalid_batch(&self, error: BatchError) -> LoadError {
         LoadError::Batch {
-            offset: self.from,
+            offset: self.read_offset,
             error,
         }
     }
 }
 
-/// Takes the next batch from `bytes`, or returns `None` if it is incomplete. An error reports
-/// `expected_offset`. Records before the offset `from` are not replayed.
-fn take_batch<'a>(
-    bytes: &mut &'a [u8],
-    expected_offset: i64,
-    from: i64,
-) -> Result<Option<BatchToReplay<'a>>, LoadError> {
+/// Takes the bytes of the next batch from the front of `bytes`. Returns `None` if the batch is
+/// incomplete.
+fn take_complete_batch<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     /// Position of the length, which follows the base offset.
     const LENGTH_AT: usize = 8;
     /// Size of the base offset and the length, which the length does not include.
     const PREFIX_BYTES: usize = 12;
 
-    let Some(mut length_field) = bytes.get(LENGTH_AT..PREFIX_BYTES) else {
-        return Ok(None);
-    };
+    let mut length_field = bytes.get(LENGTH_AT..PREFIX_BYTES)?;
     // A negative length is treated like an incomplete batch. The caller's next read begins here,
     // makes no progress, and fails with `LoadError::Short`.
-    let Ok(length) = usize::try_from(length_field.get_i32()) else {
-        return Ok(None);
-    };
-    let size = length.saturating_add(PREFIX_BYTES);
-    let Some((batch, rest)) = bytes.split_at_checked(size) else {
-        return Ok(None);
-    };
-    *bytes = rest;
+    let length = usize::try_from(length_field.get_i32()).ok()?;
 
-    let header = AnyBatch::parse(batch).map_err(|error| LoadError::Batch {
-        offset: expected_offset,
-        error,
-    })?;
-    Ok(Some(BatchToReplay {
-        header,
-        bytes: batch,
-        from,
-        has_valid_crc: OnceCell::new(),
-    }))
+    let (batch, rest) = bytes.split_at_checked(length.saturating_add(PREFIX_BYTES))?;
+    *bytes = rest;
+    Some(batch)
 }
 
 #[cfg(test)]
@@ -515,12 +511,12 @@ mod tests {
     /// Content of one batch.
     #[derive(Clone, Debug)]
     enum LogEntry {
-        /// An offset commit, with the producer id if it is transactional.
+        /// An offset commit: the group, the partition, and the producer id if it is transactional.
         Offset(u8, i32, Option<i64>),
-        NoOffset(u8, i32),
+        OffsetTombstone(u8, i32),
         Group(u8),
-        NoGroup(u8),
-        Ended(i64, EndTxn),
+        GroupTombstone(u8),
+        Marker(i64, EndTxn),
     }
 
     const GROUPS: u8 = 3;
@@ -533,10 +529,10 @@ mod tests {
                 LogEntry::Offset(group, partition, producer)
             }),
             1 => (0..GROUPS, 0i32..3)
-                .prop_map(|(group, partition)| LogEntry::NoOffset(group, partition)),
+                .prop_map(|(group, partition)| LogEntry::OffsetTombstone(group, partition)),
             1 => (0..GROUPS).prop_map(LogEntry::Group),
-            1 => (0..GROUPS).prop_map(LogEntry::NoGroup),
-            1 => (0i64..2, end).prop_map(|(producer, end)| LogEntry::Ended(producer, end)),
+            1 => (0..GROUPS).prop_map(LogEntry::GroupTombstone),
+            1 => (0i64..2, end).prop_map(|(producer, end)| LogEntry::Marker(producer, end)),
         ]
     }
 
@@ -567,7 +563,7 @@ mod tests {
                     };
                     Record::OffsetCommit(key(group, partition), Some(value))
                 }
-                Self::NoOffset(group, partition) => {
+                Self::OffsetTombstone(group, partition) => {
                     Record::OffsetCommit(key(group, partition), None)
                 }
                 Self::Group(group) => {
@@ -577,18 +573,16 @@ mod tests {
                     };
                     Record::GroupMetadata(group_key(group), Some(value))
                 }
-                Self::NoGroup(group) => Record::GroupMetadata(group_key(group), None),
-                Self::Ended(..) => return None,
+                Self::GroupTombstone(group) => Record::GroupMetadata(group_key(group), None),
+                Self::Marker(..) => return None,
             })
         }
 
         fn batch(&self, offset: i64) -> Bytes {
-            let Some(record) = self.record(offset) else {
-                let Self::Ended(producer_id, end) = self else {
-                    unreachable!()
-                };
+            if let Self::Marker(producer_id, end) = self {
                 return end_txn_marker(*end, *producer_id, 0, 0, 1);
-            };
+            }
+            let record = self.record(offset).unwrap();
 
             let mut batch = BatchBuilder::new(BatchOptions {
                 producer_id: self.producer_id(),
@@ -638,7 +632,7 @@ mod tests {
     /// one of its key.
     #[test]
     fn records_that_cannot_be_decoded_do_not_change_the_state() {
-        for length in [1, FEW_OFFSETS] {
+        for length in [1, TWO_PASS_OFFSETS_MIN] {
             let entry = LogEntry::Offset(0, 0, None);
             let mut log = Batches::default();
             let mut clean = Batches::default();
@@ -692,22 +686,22 @@ mod tests {
             script in proptest::collection::vec(log_entry(), 1000..1100),
         ) {
             let mut log = Batches::default();
-            let mut in_full = shard();
+            let mut expected = shard();
             for (offset, entry) in (0..).zip(&script) {
                 log.push(&entry.batch(offset));
                 match (entry.record(offset), entry) {
-                    (Some(record), _) => in_full.replay(offset, entry.producer_id(), record, NOW),
-                    (None, LogEntry::Ended(producer_id, end)) => {
-                        in_full.end_transaction(*producer_id, *end == EndTxn::Commit)
+                    (Some(record), _) => expected.replay(offset, entry.producer_id(), record, NOW),
+                    (None, LogEntry::Marker(producer_id, end)) => {
+                        expected.end_transaction(*producer_id, *end == EndTxn::Commit)
                     }
                     (None, _) => {}
                 }
             }
 
             let (mut loaded, summary) = load(shard, &log, log.end_offset(), &options()).unwrap();
-            prop_assert_eq!(state(&mut loaded), state(&mut in_full));
+            prop_assert_eq!(state(&mut loaded), state(&mut expected));
 
-            let is_marker = |entry: &&LogEntry| matches!(entry, LogEntry::Ended(..));
+            let is_marker = |entry: &&LogEntry| matches!(entry, LogEntry::Marker(..));
             let markers = script.iter().filter(is_marker).count();
             prop_assert_eq!(summary.records as usize, script.len() - markers);
         }

@@ -46,6 +46,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use futures::future::{BoxFuture, Either, ready};
 use ottla_base::retry::Backoff;
 use ottla_base::{Clock, ErrorCode};
 use ottla_coordinator::{Machine, Now, Token};
@@ -78,7 +79,7 @@ pub struct LoopOptions {
 /// Handle to the state machine of one partition.
 pub struct ShardHandle<M: Machine> {
     commands: mpsc::UnboundedSender<Queued<M>>,
-    phase: Arc<Phase>,
+    lifecycle: Arc<Lifecycle>,
     /// State loaded from the committed records only, while the shard waits for the high watermark
     /// to reach the log end. It serves list requests, which would otherwise fail for all partitions
     /// of this node.
@@ -89,7 +90,7 @@ impl<M: Machine> Clone for ShardHandle<M> {
     fn clone(&self) -> Self {
         Self {
             commands: self.commands.clone(),
-            phase: self.phase.clone(),
+            lifecycle: self.lifecycle.clone(),
             listing: self.listing.clone(),
         }
     }
@@ -104,7 +105,7 @@ enum Queued<M: Machine> {
         sender: Option<oneshot::Sender<M::Response>>,
     },
     /// End of a producer's transaction.
-    End {
+    EndTransaction {
         marker: TxnMarker,
         sender: Option<MarkerResultSender>,
     },
@@ -122,52 +123,64 @@ fn send_marker_result(sender: Option<MarkerResultSender>, result: Result<(), Err
     }
 }
 
-/// Lifecycle phase of a shard; it only moves forward.
+/// Phase of a shard. It never returns to an earlier one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The log is being replayed, or its last records are not committed yet.
+    Loading = 0,
+    /// The shard serves requests.
+    Active = 1,
+    /// The task has panicked. A new shard replaces this one after [`RELOAD_DELAY`].
+    Panicked = 2,
+    /// The log could not be read, or this node no longer leads the partition. Clients have to look
+    /// up the coordinator again.
+    Closed = 3,
+}
+
+/// Limits the rate of reloads if the same command or timer panics each time.
+const RELOAD_DELAY: Duration = Duration::from_secs(1);
+
+/// The phase of a shard, shared by its task and its handles.
 #[derive(Default)]
-struct Phase {
-    /// [`LOADING`], [`ACTIVE`], [`CLOSED`] or [`PANICKED`].
-    current: AtomicU8,
+struct Lifecycle {
+    /// The number of the current [`Phase`]. The default is that of `Loading`.
+    phase: AtomicU8,
     /// Wakes the task when the shard is closed.
     closed: Notify,
     /// Start and end of the load. An empty log is not loaded.
     load: OnceLock<Range<Instant>>,
 }
 
-/// The log is being replayed, or its last records are not committed yet.
-const LOADING: u8 = 0;
-/// The shard serves requests.
-const ACTIVE: u8 = 1;
-/// The log could not be read, or this node no longer leads the partition. Clients have to look up
-/// the coordinator again.
-const CLOSED: u8 = 2;
-/// The task has panicked. A new shard replaces this one after [`RELOAD_DELAY`].
-const PANICKED: u8 = 3;
-
-/// Limits the rate of reloads if the same command or timer panics each time.
-const RELOAD_DELAY: Duration = Duration::from_secs(1);
-
-impl Phase {
-    fn get(&self) -> u8 {
-        self.current.load(Ordering::Acquire)
+impl Lifecycle {
+    fn phase(&self) -> Phase {
+        match self.phase.load(Ordering::Acquire) {
+            0 => Phase::Loading,
+            1 => Phase::Active,
+            2 => Phase::Panicked,
+            _ => Phase::Closed,
+        }
     }
 
     /// Returns false if the shard was closed while it was loading.
     fn activate(&self) -> bool {
-        self.current
-            .compare_exchange(LOADING, ACTIVE, Ordering::AcqRel, Ordering::Acquire)
-            .is_ok()
+        self.transition(Phase::Loading, Phase::Active)
     }
 
     /// A shard that is already closed stays closed.
     fn set_panicked(&self) {
-        let _ =
-            self.current
-                .compare_exchange(ACTIVE, PANICKED, Ordering::AcqRel, Ordering::Acquire);
+        self.transition(Phase::Active, Phase::Panicked);
     }
 
     fn close(&self) {
-        self.current.store(CLOSED, Ordering::Release);
+        self.phase.store(Phase::Closed as u8, Ordering::Release);
         self.closed.notify_one();
+    }
+
+    /// Changes the phase if it is `from`, and returns whether it was.
+    fn transition(&self, from: Phase, to: Phase) -> bool {
+        self.phase
+            .compare_exchange(from as u8, to as u8, Ordering::AcqRel, Ordering::Acquire)
+            .is_ok()
     }
 }
 
@@ -183,29 +196,30 @@ impl<M: Machine> ShardHandle<M> {
         reload: impl FnOnce() + Send + 'static,
     ) -> Self {
         let (sender, commands) = mpsc::unbounded_channel();
-        let phase = Arc::new(Phase::default());
+        let lifecycle = Arc::new(Lifecycle::default());
         let listing = Arc::new(Mutex::new(None));
         let handle = Self {
             commands: sender,
-            phase: phase.clone(),
+            lifecycle: lifecycle.clone(),
             listing: listing.clone(),
+        };
+
+        let log = Arc::new(log);
+        let shard_task = if log.start_offset() == log.end_offset() {
+            // An empty log does not need to be loaded. This is common, because the first request to
+            // a coordinator creates the topic and then waits for the coordinator. The activation
+            // cannot fail, because the caller has no handle yet to close the shard.
+            lifecycle.activate();
+            let task = Task::new(new_machine(), log, options, commands, lifecycle);
+            task.run().boxed()
+        } else {
+            load_and_serve(new_machine, log, options, commands, lifecycle, listing).boxed()
         };
 
         // The task catches the panics of a serving machine, and `reload` then replaces the shard.
         // Any other panic stops the node, because the task is `critical`.
-        let log = Arc::new(log);
-        let reload = reload_after_panic(phase.clone(), reload);
-        if log.start_offset() == log.end_offset() {
-            // An empty log does not need to be loaded. This is common, because the first request to
-            // a coordinator creates the topic and then waits for the coordinator. The activation
-            // cannot fail, because the caller has no handle yet to close the shard.
-            phase.activate();
-            let task = Task::new(new_machine(), log, options, commands, phase);
-            runtime.spawn(critical("coordinator", task.run().then(|()| reload)));
-        } else {
-            let task = load_and_serve(new_machine, log, options, commands, phase, listing);
-            runtime.spawn(critical("coordinator", task.then(|()| reload)));
-        }
+        let supervised = supervise(shard_task, handle.lifecycle.clone(), reload);
+        runtime.spawn(critical("coordinator", supervised));
 
         handle
     }
@@ -224,19 +238,18 @@ impl<M: Machine> ShardHandle<M> {
     ) -> impl Future<Output = M::Response> + Send + use<M> {
         // `listing` is set only while the load waits for the high watermark. A list request is then
         // answered from it, and does not fail with COORDINATOR_LOAD_IN_PROGRESS.
-        let queued = if M::is_listing(&command)
+        if M::is_listing(&command)
             && let Some(listing) = &mut *self.listing.lock()
         {
-            listing.respond(command)
-        } else {
-            self.enqueue(|sender| Queued::Command {
-                command,
-                transaction,
-                sender: Some(sender),
-            })
-        };
+            return Either::Left(ready(listing.respond(command)));
+        }
 
-        async move {
+        let queued = self.enqueue(|sender| Queued::Command {
+            command,
+            transaction,
+            sender: Some(sender),
+        });
+        Either::Right(async move {
             match queued {
                 // If the task ends without a response, this node no longer coordinates the
                 // partition.
@@ -245,7 +258,7 @@ impl<M: Machine> ShardHandle<M> {
                     .unwrap_or_else(|_| M::failure(ErrorCode::NotCoordinator)),
                 Err(error) => M::failure(error),
             }
-        }
+        })
     }
 
     /// Ends a producer's transaction: writes the marker after the records of all commands submitted
@@ -254,7 +267,7 @@ impl<M: Machine> ShardHandle<M> {
         &self,
         marker: TxnMarker,
     ) -> impl Future<Output = Result<(), ErrorCode>> + Send + use<M> {
-        let queued = self.enqueue(|sender| Queued::End {
+        let queued = self.enqueue(|sender| Queued::EndTransaction {
             marker,
             sender: Some(sender),
         });
@@ -295,7 +308,7 @@ impl<M: Machine> ShardHandle<M> {
     /// it is loaded, because it may concern state that is just being loaded, such as that of a
     /// deleted topic.
     pub fn notify(&self, command: M::Command) {
-        if self.phase.get() != CLOSED {
+        if self.lifecycle.phase() != Phase::Closed {
             // If the task has ended, its state is unloaded and the command is not needed.
             let _ = self.commands.send(Queued::Command {
                 command,
@@ -307,23 +320,23 @@ impl<M: Machine> ShardHandle<M> {
 
     #[cfg(test)]
     pub fn is_loading(&self) -> bool {
-        self.phase.get() == LOADING
+        self.lifecycle.phase() == Phase::Loading
     }
 
     /// Returns whether the shard serves no more requests, because it was closed or could not be
     /// loaded.
     pub fn is_closed(&self) -> bool {
-        self.phase.get() == CLOSED
+        self.lifecycle.phase() == Phase::Closed
     }
 
     fn has_panicked(&self) -> bool {
-        self.phase.get() == PANICKED
+        self.lifecycle.phase() == Phase::Panicked
     }
 
     /// Closes the shard when this node no longer leads the partition: waiting callers get an error,
     /// and the task ends.
     pub fn close(&self) {
-        self.phase.close();
+        self.lifecycle.close();
     }
 
     /// Queues a command if the shard is active, and returns the receiver of its response.
@@ -331,10 +344,10 @@ impl<M: Machine> ShardHandle<M> {
         &self,
         queued: impl FnOnce(oneshot::Sender<R>) -> Queued<M>,
     ) -> Result<oneshot::Receiver<R>, ErrorCode> {
-        match self.phase.get() {
-            LOADING | PANICKED => return Err(ErrorCode::CoordinatorLoadInProgress),
-            ACTIVE => {}
-            _ => return Err(ErrorCode::NotCoordinator),
+        match self.lifecycle.phase() {
+            Phase::Loading | Phase::Panicked => return Err(ErrorCode::CoordinatorLoadInProgress),
+            Phase::Active => {}
+            Phase::Closed => return Err(ErrorCode::NotCoordinator),
         }
 
         let (sender, response) = oneshot::channel();
@@ -352,7 +365,7 @@ async fn load_and_serve<M: Machine>(
     log: Arc<impl CoordinatorLog>,
     options: LoopOptions,
     mut commands: mpsc::UnboundedReceiver<Queued<M>>,
-    phase: Arc<Phase>,
+    lifecycle: Arc<Lifecycle>,
     listing: Arc<Mutex<Option<ListingMachine<M>>>>,
 ) {
     let started = Instant::now();
@@ -360,12 +373,12 @@ async fn load_and_serve<M: Machine>(
     let end = log.end_offset();
     let new_machine = Arc::new(new_machine);
 
-    let machine = match load_with_retries(&new_machine, &log, &options, &phase).await {
+    let machine = match load_with_retries(&new_machine, &log, &options, &lifecycle).await {
         Ok(machine) => machine,
         Err(error) => {
             // If the shard was closed during the load, the failure is expected and not logged.
-            if phase.get() != CLOSED {
-                phase.close();
+            if lifecycle.phase() != Phase::Closed {
+                lifecycle.close();
                 error!(
                     partition = %options.name,
                     %error,
@@ -377,28 +390,30 @@ async fn load_and_serve<M: Machine>(
         }
     };
 
-    // `offer_listing` never returns. It only serves list requests while the wait lasts.
+    // Only the first branch completes. The second one runs meanwhile and is then cancelled.
     tokio::select! {
-        () = wait_committed(&*log, end, &phase) => {}
+        () = wait_committed(&*log, end, &lifecycle) => {}
         () = offer_listing(new_machine, &log, &options, &listing) => {}
     }
     *listing.lock() = None;
 
     // The wait also ends when the shard is closed.
-    let is_activated = phase.activate();
+    let is_activated = lifecycle.activate();
     if !is_activated {
         drain(&mut commands).await;
         return;
     }
 
-    phase.load.get_or_init(|| started..Instant::now());
-    let task = Task::new(machine, log, options, commands, phase);
+    lifecycle.load.get_or_init(|| started..Instant::now());
+    let task = Task::new(machine, log, options, commands, lifecycle);
     task.run().await;
 }
 
-/// Runs after the task of a shard has ended, and calls `reload` if the cause was a panic.
-async fn reload_after_panic(phase: Arc<Phase>, reload: impl FnOnce()) {
-    if phase.get() == PANICKED {
+/// Runs the task of a shard, and calls `reload` if it has ended because of a panic.
+async fn supervise(task: BoxFuture<'static, ()>, lifecycle: Arc<Lifecycle>, reload: impl FnOnce()) {
+    task.await;
+
+    if lifecycle.phase() == Phase::Panicked {
         tokio::time::sleep(RELOAD_DELAY).await;
         reload();
     }
@@ -414,15 +429,16 @@ async fn drain<M: Machine>(commands: &mut mpsc::UnboundedReceiver<Queued<M>>) {
 /// Waits until all records before `end` are committed, or the shard is closed. The log of a new
 /// leader may end with records that its predecessor never acknowledged and that the next leader may
 /// not have. Clients must not see offsets or transaction results from such records.
-async fn wait_committed(log: &impl CoordinatorLog, end: i64, phase: &Phase) {
+async fn wait_committed(log: &impl CoordinatorLog, end: i64, lifecycle: &Lifecycle) {
     let log_changed = Arc::new(Notify::new());
     let _watch = log.watch(&log_changed);
 
     // `committed_end` fails if this node has lost the leadership. The shard is then closed soon.
-    while phase.get() == LOADING && !log.committed_end().is_ok_and(|committed| committed >= end) {
+    let is_committed = || log.committed_end().is_ok_and(|committed| committed >= end);
+    while lifecycle.phase() == Phase::Loading && !is_committed() {
         tokio::select! {
             () = log_changed.notified() => {}
-            () = phase.closed.notified() => {}
+            () = lifecycle.closed.notified() => {}
         }
     }
 }
@@ -434,11 +450,7 @@ struct ListingMachine<M> {
 }
 
 impl<M: Machine> ListingMachine<M> {
-    /// Responds at once. The response is in a channel, like that of a queued command.
-    fn respond(
-        &mut self,
-        command: M::Command,
-    ) -> Result<oneshot::Receiver<M::Response>, ErrorCode> {
+    fn respond(&mut self, command: M::Command) -> M::Response {
         // This machine runs no timers and has one request at a time, so the uptime and the token,
         // which matches a response to its request, are arbitrary.
         let now = Now {
@@ -446,14 +458,10 @@ impl<M: Machine> ListingMachine<M> {
             uptime_ms: 0,
         };
         let mut responses = self.machine.handle(command, Token(0), now).responses;
-        let (_, response) = responses
-            .pop()
-            .ok_or(ErrorCode::CoordinatorLoadInProgress)?;
-
-        let (sender, receiver) = oneshot::channel();
-        // Sending cannot fail, because the receiver exists.
-        let _ = sender.send(response);
-        Ok(receiver)
+        match responses.pop() {
+            Some((_, response)) => response,
+            None => M::failure(ErrorCode::CoordinatorLoadInProgress),
+        }
     }
 }
 
@@ -493,10 +501,10 @@ async fn load_with_retries<M: Machine>(
     new_machine: &Arc<impl Fn() -> M + Send + Sync + 'static>,
     log: &Arc<impl CoordinatorLog>,
     options: &LoopOptions,
-    phase: &Phase,
+    lifecycle: &Lifecycle,
 ) -> Result<M, loader::LoadError> {
     let mut backoff = Backoff::default();
-    while phase.get() == LOADING {
+    while lifecycle.phase() == Phase::Loading {
         let end = log.end_offset();
         match load(new_machine.clone(), log.clone(), end, options.clone()).await {
             Err(loader::LoadError::Log(error)) if error.is_transient() => {
@@ -507,7 +515,7 @@ async fn load_with_retries<M: Machine>(
 
         tokio::select! {
             () = tokio::time::sleep(backoff.next_delay()) => {}
-            () = phase.closed.notified() => {}
+            () = lifecycle.closed.notified() => {}
         }
     }
 

@@ -53,7 +53,7 @@ impl<M: Machine> PendingCommands<M> {
             Queued::Command {
                 command, sender, ..
             } => sender.is_some() && !M::may_wait_indefinitely(command),
-            Queued::End { sender, .. } => sender.is_some(),
+            Queued::EndTransaction { sender, .. } => sender.is_some(),
             Queued::AdvanceTimers(_) => false,
         };
 
@@ -104,7 +104,7 @@ impl<M: Machine> Waiting<M> {
                     let _ = sender.send(M::failure(error));
                 }
             }
-            Queued::End { sender, .. } => send_marker_result(sender.take(), Err(error)),
+            Queued::EndTransaction { sender, .. } => send_marker_result(sender.take(), Err(error)),
             Queued::AdvanceTimers(_) => {}
         }
     }

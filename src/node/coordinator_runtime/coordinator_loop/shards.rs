@@ -50,7 +50,7 @@ impl<M: Machine> Shard<M> {
         if topic_id != self.topic_id {
             return false;
         }
-        // An older epoch is ignored.
+        // Metadata with an older epoch is outdated, and no reason to replace the shard.
         if leader_epoch < self.leader_epoch {
             return true;
         }
@@ -119,7 +119,7 @@ impl<M: Machine> Shards<M> {
         let shards = self.shards.read();
         shards
             .values()
-            .filter_map(|shard| shard.handle.phase.load.get())
+            .filter_map(|shard| shard.handle.lifecycle.load.get())
             .filter(|load| load.end.elapsed() < window)
             .map(|load| load.end - load.start)
             .collect()
@@ -157,19 +157,9 @@ impl<M: Machine> Shards<M> {
             return;
         };
 
-        let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        self.adopt_first_partition_count(count);
-
-        let used = self.partitions.load(Ordering::Relaxed);
-        if changed.partitions.iter().any(|index| *index >= used) {
-            warn!(
-                topic = self.topic,
-                used,
-                count,
-                "partitions were added to an internal topic; after a restart, this broker does \
-                 not find the state of most groups or transactional ids"
-            );
-        }
+        let topic_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        self.adopt_first_partition_count(topic_count);
+        self.warn_about_added_partitions(changed.partitions.iter().copied(), topic_count);
 
         for index in &changed.partitions {
             if let Some(state) = topic.partitions.get(index)
@@ -189,6 +179,24 @@ impl<M: Machine> Shards<M> {
         let was_fixed = self.is_count_fixed.swap(true, Ordering::Relaxed);
         if !was_fixed {
             self.partitions.store(count, Ordering::Relaxed);
+        }
+    }
+
+    /// Logs a warning if one of the changed partitions is beyond those to which keys are mapped.
+    fn warn_about_added_partitions(
+        &self,
+        mut changed_indexes: impl Iterator<Item = i32>,
+        topic_count: i32,
+    ) {
+        let used_count = self.partitions.load(Ordering::Relaxed);
+        if changed_indexes.any(|index| index >= used_count) {
+            warn!(
+                topic = self.topic,
+                used = used_count,
+                count = topic_count,
+                "partitions were added to an internal topic; after a restart, this broker does \
+                 not find the state of most groups or transactional ids"
+            );
         }
     }
 

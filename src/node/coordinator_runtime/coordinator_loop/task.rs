@@ -9,15 +9,29 @@
 //!
 //! A command passes through these queues of the [`Task`]:
 //!
-//! 1. `commands`, or `held` if it cannot be processed at once.
-//! 2. `units`: the machine has handled it, and its records wait for the append of this round. A
+//! 1. `commands`: the channel from the handles.
+//! 2. `pending_commands`: the task has received the command but has not passed it to the machine
+//!    yet. A command that can be processed immediately skips this queue.
+//! 3. `units`: the machine has handled it, and its records wait for the append of this round. A
 //!    *unit* is a group of records that must go into the same batch.
-//! 3. `uncommitted`: the records are in the log and wait for the high watermark.
+//! 4. `uncommitted`: the records are in the log and wait for the high watermark.
 //!
 //! An *exclusive* command, such as a deletion, must see the effects of all earlier commands, and
 //! runs alone. It waits until the last two queues are empty, and later commands wait until its own
 //! records are committed. During both waits, the loop is *blocked*: it processes no commands and
 //! expires no timers.
+//!
+//! A caller can wait in three places, and gets an error after the commit timeout in each of them:
+//!
+//! - Its command is *pending* (queue 2). After a timeout, the command still runs, unless too many
+//!   commands are pending.
+//! - Its command is *deferred*: the machine has accepted it, but keeps it internally until another
+//!   write is committed. It is in none of the queues above.
+//! - Its records are *uncommitted* (queue 4), and its response is in the `delayed_responses` of
+//!   their unit. After a timeout, the records may still be committed.
+//!
+//! The methods of the task are grouped by subject: main loop, command processing, exclusive
+//! commands, write pipeline, timers of the machine, commit timeouts, and time and deadlines.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -40,7 +54,7 @@ use super::batches::{self, FailedWrite, Unit};
 use super::pending_commands::PendingCommands;
 use super::transaction::{self, InTransaction};
 use super::{
-    ACTIVE, CoordinatorLog, LoopOptions, MarkerResultSender, Phase, Queued, drain,
+    CoordinatorLog, Lifecycle, LoopOptions, MarkerResultSender, Phase, Queued, drain,
     send_marker_result,
 };
 use crate::local_markers::TxnMarker;
@@ -49,6 +63,8 @@ use crate::local_markers::TxnMarker;
 const COMMANDS_PER_ROUND_MAX: usize = 512;
 /// Sleep time of a task without deadlines.
 const IDLE_SLEEP: Duration = Duration::from_secs(24 * 60 * 60);
+/// Number of checks per commit timeout for overdue commands that the machine has deferred.
+const DEFERRED_CHECKS_PER_TIMEOUT: u32 = 8;
 
 /// Owner of the state machine of a loaded partition.
 pub(super) struct Task<M: Machine, J: CoordinatorLog> {
@@ -56,7 +72,7 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     log: Arc<J>,
     options: LoopOptions,
     commands: mpsc::UnboundedReceiver<Queued<M>>,
-    phase: Arc<Phase>,
+    lifecycle: Arc<Lifecycle>,
     /// Origin of the machine's uptime.
     started: Instant,
 
@@ -73,91 +89,25 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     units: Vec<Unit<M>>,
     /// Appended but uncommitted records, in log order.
     uncommitted: VecDeque<UncommittedWrite<M>>,
-    /// Commands to process next. The first one has woken the task, or is an exclusive command that
-    /// waits until all appended records are committed.
-    held: PendingCommands<M>,
+    /// Commands that were taken from `commands` but are not processed yet: the one that has woken
+    /// the task, or those that wait while the loop is blocked.
+    pending_commands: PendingCommands<M>,
 
-    /// Whether the uncommitted records include those of an exclusive command, which blocks all
-    /// later commands.
+    /// Whether the records to commit are those of an exclusive command, which blocks all later
+    /// commands. Only `begin_exclusive_write` and `end_exclusive_write_if_done` change it.
     has_exclusive_write: bool,
-    /// Whether a response was sent since the task last yielded to the other tasks of this thread.
-    has_responded: bool,
-    /// Number of queued commands to process before the expired timers, because they arrived
-    /// earlier.
-    commands_before_timers: Option<usize>,
+    commands_before_timers: CommandsBeforeTimers,
+    lifo_slot: LifoSlot,
 }
 
-/// Records in the log that the high watermark has not passed yet.
-struct UncommittedWrite<M: Machine> {
-    written: Written<M>,
-    first_offset: i64,
-    /// When the waiting callers get a timeout error.
-    deadline: Instant,
-}
-
-enum Written<M: Machine> {
-    Records(Unit<M>),
-    /// End of a transaction. The sender is `None` if its caller has already received a timeout.
-    End {
-        producer_id: i64,
-        committed: bool,
-        sender: Option<MarkerResultSender>,
-    },
-}
-
-impl<M: Machine> UncommittedWrite<M> {
-    fn next_offset(&self) -> i64 {
-        let record_count = match &self.written {
-            Written::Records(unit) => unit.records.len() as i64,
-            Written::End { .. } => 1,
-        };
-        self.first_offset + record_count
-    }
-
-    /// Returns whether a timeout of this write must still be reported, to a caller or to the
-    /// machine.
-    fn has_waiting_callers(&self) -> bool {
-        match &self.written {
-            Written::Records(unit) => {
-                !unit.delayed_responses.is_empty() || continues_after_timeout(&unit.then)
-            }
-            Written::End { sender, .. } => sender.is_some(),
-        }
-    }
-
-    /// Removes everything that a timeout fails, so that the commit does not respond or resume a
-    /// second time. The caller of a marker gets `error` here; for records, the failure is returned.
-    fn time_out(&mut self, error: ErrorCode) -> Option<FailedWrite<M>> {
-        let unit = match &mut self.written {
-            Written::Records(unit) => unit,
-            Written::End { sender, .. } => {
-                send_marker_result(sender.take(), Err(error));
-                return None;
-            }
-        };
-
-        // Any other action still waits for the commit.
-        let then = if continues_after_timeout(&unit.then) {
-            std::mem::replace(&mut unit.then, AfterCommit::Nothing)
-        } else {
-            AfterCommit::Nothing
-        };
-        let delayed_responses = std::mem::take(&mut unit.delayed_responses);
-        Some(FailedWrite {
-            delayed_responses,
-            then,
-            error,
-        })
-    }
-}
-
+/// Main loop: waits for an event and runs a round, until the shard is closed.
 impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     pub(super) fn new(
         machine: M,
         log: Arc<J>,
         options: LoopOptions,
         commands: mpsc::UnboundedReceiver<Queued<M>>,
-        phase: Arc<Phase>,
+        lifecycle: Arc<Lifecycle>,
     ) -> Self {
         let log_changed = Arc::new(Notify::new());
         Self {
@@ -166,24 +116,24 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             log,
             options,
             commands,
-            phase,
+            lifecycle,
             started: Instant::now(),
             log_changed,
             callers: HashMap::new(),
             last_token: 0,
             units: Vec::new(),
             uncommitted: VecDeque::new(),
-            held: PendingCommands::new(),
+            pending_commands: PendingCommands::new(),
+            commands_before_timers: CommandsBeforeTimers::default(),
             has_exclusive_write: false,
-            has_responded: false,
-            commands_before_timers: None,
+            lifo_slot: LifoSlot::default(),
         }
     }
 
-    /// Serves the shard until it is closed or panics, and then fails the pending commands.
+    /// Serves the shard until it is closed or panics, and then fails all unanswered commands.
     pub(super) async fn run(mut self) {
         if AssertUnwindSafe(self.serve()).catch_unwind().await.is_err() {
-            self.phase.set_panicked();
+            self.lifecycle.set_panicked();
             error!(
                 partition = %self.options.name,
                 "coordinator panicked; reloading it from its log"
@@ -193,7 +143,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         for (_, sender) in self.callers.drain() {
             let _ = sender.send(M::failure(ErrorCode::NotCoordinator));
         }
-        self.held.clear();
+        self.pending_commands.clear();
         drain(&mut self.commands).await;
     }
 
@@ -203,7 +153,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         self.append_and_complete().await;
 
         let mut timer = pin!(sleep_until(self.next_deadline()));
-        while self.phase.get() == ACTIVE {
+        while self.lifecycle.phase() == Phase::Active {
             self.wait(timer.as_mut()).await;
             self.round().await;
         }
@@ -215,8 +165,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     /// Sleeps until there may be work: a command, a commit, a deadline, or the end of the shard.
     async fn wait(&mut self, mut timer: Pin<&mut Sleep>) {
-        // A held command can run now, and no event would announce it.
-        if !self.held.is_empty() && !self.is_blocked() {
+        // A pending command can run now, and no event would announce it.
+        if !self.pending_commands.is_empty() && !self.is_blocked() {
             return;
         }
 
@@ -229,13 +179,30 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
         tokio::select! {
             queued = self.commands.recv() => match queued {
-                Some(queued) => self.hold(queued),
+                Some(queued) => self.receive(queued),
                 // All handles have been dropped, so no more commands can arrive.
-                None => self.phase.close(),
+                None => self.lifecycle.close(),
             },
             () = self.log_changed.notified(), if !self.uncommitted.is_empty() => {}
-            () = self.phase.closed.notified() => {}
+            () = self.lifecycle.closed.notified() => {}
             () = timer => {}
+        }
+    }
+
+    /// Stores the command that has woken the task.
+    ///
+    /// If the loop is blocked, the rest of the channel is moved to `pending_commands` too. Only
+    /// pending commands have a deadline, and their callers must get a timeout error if the block
+    /// lasts.
+    fn receive(&mut self, queued: Queued<M>) {
+        let was_blocked = self.is_blocked();
+        let deadline = self.new_deadline();
+        self.pending_commands.push_back(queued, deadline);
+
+        if was_blocked {
+            while let Ok(queued) = self.commands.try_recv() {
+                self.pending_commands.push_back(queued, deadline);
+            }
         }
     }
 
@@ -243,108 +210,48 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     async fn round(&mut self) {
         self.process_commands().await;
         if !self.units.is_empty() {
-            // Lets other tasks submit the requests that they have already received, so that their
-            // records go into the same batch.
+            // Other tasks can now submit the requests that they have already received, so that
+            // their records go into the same batch. A task that a response has woken also runs.
             yield_now().await;
-
-            // The tasks that earlier responses have woken have had their turn.
-            self.has_responded = false;
+            self.lifo_slot.record_yield();
             self.process_commands().await;
         }
 
-        self.count_commands_before_timers();
-        if self.may_expire_timers() {
-            self.expire_timers();
-        }
-
+        self.expire_timers_after_queued_commands();
         self.append_and_complete().await;
-        self.time_out_uncommitted();
-        self.time_out_held();
+
+        self.time_out_callers();
     }
+}
 
-    fn expire_timers(&mut self) {
-        while let Some(outcome) = self.machine.expire(self.now()) {
-            self.apply_outcome(outcome);
-        }
-    }
-
-    /// Adds a command to `held`. If the loop is blocked, this also moves the rest of the channel
-    /// there: only commands in `held` have a deadline, and their callers must get a timeout error
-    /// if the block lasts.
-    fn hold(&mut self, queued: Queued<M>) {
-        let was_blocked = self.is_blocked();
-        let deadline = Instant::now() + self.options.commit_timeout;
-        self.held.push_back(queued, deadline);
-
-        if was_blocked {
-            while let Ok(queued) = self.commands.try_recv() {
-                self.held.push_back(queued, deadline);
-            }
-        }
-    }
-
-    /// Updates `commands_before_timers`, which prevents the following:
-    ///
-    /// 1. The loop is blocked for longer than a session timeout, and heartbeats queue up.
-    /// 2. The block ends, and the session timers are overdue.
-    /// 3. The timers expire first, and remove members whose heartbeats are in the queue.
-    ///
-    /// So the queued commands are counted once, and the timers wait until that many are processed.
-    /// Later commands do not count, because a steady load would then postpone the timers forever.
-    fn count_commands_before_timers(&mut self) {
-        if self.is_blocked() {
-            self.commands_before_timers = None;
-            return;
-        }
-
-        let remaining = match self.commands_before_timers {
-            Some(remaining) => remaining,
-            None => self.commands.len() + self.held.len(),
-        };
-        self.commands_before_timers = (remaining > 0).then_some(remaining);
-    }
-
-    fn may_expire_timers(&self) -> bool {
-        !self.is_blocked() && self.commands_before_timers.is_none()
-    }
-
-    /// Returns whether commands are blocked by uncommitted records.
-    fn is_blocked(&self) -> bool {
-        if self.has_exclusive_write {
-            return true;
-        }
-        self.held.next().is_some_and(is_exclusive) && !self.is_idle()
-    }
-
+/// Command processing: passes commands to the machine in order of arrival, and sends responses.
+impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     async fn process_commands(&mut self) {
         for _ in 0..COMMANDS_PER_ROUND_MAX {
             let Some(queued) = self.take_command() else {
                 break;
             };
+            self.commands_before_timers.record_command();
             self.handle(queued).await;
         }
     }
 
     /// Takes the next command if it may be processed now.
-    ///
-    /// An exclusive command is put into `held` until all earlier records are committed, and all
-    /// later commands wait behind it.
     fn take_command(&mut self) -> Option<Queued<M>> {
         if self.is_blocked() {
             return None;
         }
-
-        let next = match self.held.pop_front() {
-            Some(next) => next,
-            None => self.commands.try_recv().ok()?,
-        };
-        if is_exclusive(&next) && !self.is_idle() {
-            self.hold(next);
-            return None;
+        if let Some(next) = self.pending_commands.pop_front() {
+            return Some(next);
         }
 
-        if let Some(remaining) = &mut self.commands_before_timers {
-            *remaining = remaining.saturating_sub(1);
+        let next = self.commands.try_recv().ok()?;
+        if self.must_wait_for_commits(&next) {
+            // As the first pending command, it blocks the loop until the earlier records are
+            // committed.
+            let deadline = self.new_deadline();
+            self.pending_commands.push_back(next, deadline);
+            return None;
         }
         Some(next)
     }
@@ -352,7 +259,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     async fn handle(&mut self, queued: Queued<M>) {
         let is_exclusive = is_exclusive(&queued);
         debug_assert!(
-            !is_exclusive || self.is_idle(),
+            !(is_exclusive && self.has_records_to_commit()),
             "an exclusive command must wait until all earlier records are committed"
         );
 
@@ -365,7 +272,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 let outcome = self.run_command(command, sender);
                 self.apply_outcome_in(transaction, outcome);
             }
-            Queued::End { marker, sender } => self.end_transaction(marker, sender).await,
+            Queued::EndTransaction { marker, sender } => self.end_transaction(marker, sender).await,
             Queued::AdvanceTimers(by) => {
                 // An earlier start increases the uptime, by which the machine measures its timers.
                 self.started = self.started.checked_sub(by).unwrap_or(self.started);
@@ -373,8 +280,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             }
         }
 
-        // The loop was idle before an exclusive command, so any pending records are its own.
-        self.has_exclusive_write = is_exclusive && !self.is_idle();
+        if is_exclusive {
+            self.begin_exclusive_write();
+        }
     }
 
     /// Passes a command to the machine, and registers its caller for the response.
@@ -397,31 +305,54 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Appends a transaction marker. It must follow the records of its transaction, so those are
-    /// appended first.
-    async fn end_transaction(&mut self, marker: TxnMarker, sender: Option<MarkerResultSender>) {
-        self.append().await;
-
-        self.release_woken_task();
-        let appended = match marker.batch(self.options.clock.now_ms()) {
-            Ok(batch) => self.log.append(batch, marker.origin()).await,
-            Err(error) => Err(error),
-        };
-
-        match appended {
-            Ok(first_offset) => self.uncommitted.push_back(UncommittedWrite {
-                written: Written::End {
-                    producer_id: marker.producer_id,
-                    committed: marker.kind == EndTxn::Commit,
-                    sender,
-                },
-                first_offset,
-                deadline: Instant::now() + self.options.commit_timeout,
-            }),
-            Err(error) => send_marker_result(sender, Err(client_error(error))),
+    fn respond(&mut self, token: Token, response: M::Response) {
+        if let Some(sender) = self.callers.remove(&token) {
+            // The caller may have stopped waiting; the command has been executed anyway.
+            let _ = sender.send(response);
+            self.lifo_slot.record_wake();
         }
     }
+}
 
+/// Exclusive commands: decides when the loop is blocked.
+impl<M: Machine, J: CoordinatorLog> Task<M, J> {
+    /// Returns whether an exclusive command prevents the loop from processing commands: it waits
+    /// either for the commit of its own records or for that of earlier ones.
+    fn is_blocked(&self) -> bool {
+        if self.has_exclusive_write {
+            return true;
+        }
+        let next = self.pending_commands.next();
+        next.is_some_and(|next| self.must_wait_for_commits(next))
+    }
+
+    fn must_wait_for_commits(&self, queued: &Queued<M>) -> bool {
+        is_exclusive(queued) && self.has_records_to_commit()
+    }
+
+    /// Returns whether records of processed commands still wait for their append or their commit.
+    fn has_records_to_commit(&self) -> bool {
+        !self.uncommitted.is_empty() || !self.units.is_empty()
+    }
+
+    /// Blocks later commands if the exclusive command that has just run has produced records. There
+    /// were no records to commit before it ran, so any such records are its own.
+    fn begin_exclusive_write(&mut self) {
+        self.has_exclusive_write = self.has_records_to_commit();
+    }
+
+    /// Lets later commands run again once all records are committed or have failed.
+    fn end_exclusive_write_if_done(&mut self) {
+        if !self.has_records_to_commit() {
+            self.has_exclusive_write = false;
+        }
+    }
+}
+
+/// Write pipeline: the records of an outcome are queued in `units`, appended and moved to
+/// `uncommitted`, and completed when the high watermark passes them. A failed write is reported to
+/// its callers.
+impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     fn apply_outcome(&mut self, outcome: Outcome<M>) {
         self.apply_outcome_in(None, outcome);
     }
@@ -453,14 +384,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             }
         }
 
-        if self.is_idle() {
-            self.has_exclusive_write = false;
-        }
-    }
-
-    /// Returns whether all records of the processed commands are committed or have failed.
-    fn is_idle(&self) -> bool {
-        self.uncommitted.is_empty() && self.units.is_empty()
+        self.end_exclusive_write_if_done();
     }
 
     /// Appends all queued records, in as few batches as possible.
@@ -470,7 +394,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             let units = batches::next_batch(&mut self.units, batch_bytes_max);
             let batch = batches::build(&units, self.options.codec, self.options.clock.now_ms());
 
-            self.release_woken_task();
+            self.lifo_slot.release();
             let origin = transaction::origin(units.first().and_then(|unit| unit.transaction));
             let appended = match ValidBatch::trusted(&batch) {
                 Ok(batch) => self.log.append(batch, origin).await,
@@ -479,39 +403,53 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
             match appended {
                 Ok(first_offset) => self.add_uncommitted(units, first_offset),
-                Err(error) => {
-                    for unit in units {
-                        self.fail(FailedWrite {
-                            delayed_responses: unit.delayed_responses,
-                            then: unit.then,
-                            error: client_error(error),
-                        });
-                    }
-                }
+                Err(error) => self.fail_units(units, client_error(error)),
             }
         }
     }
 
-    /// Lets another thread run the task that the last response has woken. tokio keeps that task in
-    /// a slot of this thread, from which other threads cannot steal, and an append may block this
-    /// thread.
-    fn release_woken_task(&mut self) {
-        if std::mem::take(&mut self.has_responded) {
-            release_lifo_slot();
-        }
-    }
-
     fn add_uncommitted(&mut self, units: Vec<Unit<M>>, mut first_offset: i64) {
-        let deadline = Instant::now() + self.options.commit_timeout;
+        let deadline = self.new_deadline();
         for unit in units {
             let write = UncommittedWrite {
-                written: Written::Records(unit),
+                content: WriteContent::Records(unit),
                 first_offset,
                 deadline,
             };
             first_offset = write.next_offset();
             self.uncommitted.push_back(write);
         }
+    }
+
+    /// Appends a transaction marker. It must follow the records of its transaction, so those are
+    /// appended first.
+    async fn end_transaction(&mut self, marker: TxnMarker, sender: Option<MarkerResultSender>) {
+        self.append().await;
+
+        self.lifo_slot.release();
+        let appended = match marker.batch(self.options.clock.now_ms()) {
+            Ok(batch) => self.log.append(batch, marker.origin()).await,
+            Err(error) => Err(error),
+        };
+
+        let first_offset = match appended {
+            Ok(first_offset) => first_offset,
+            Err(error) => {
+                send_marker_result(sender, Err(client_error(error)));
+                return;
+            }
+        };
+
+        let write = UncommittedWrite {
+            content: WriteContent::Marker {
+                producer_id: marker.producer_id,
+                is_commit: marker.kind == EndTxn::Commit,
+                sender,
+            },
+            first_offset,
+            deadline: self.new_deadline(),
+        };
+        self.uncommitted.push_back(write);
     }
 
     /// Completes the writes that the high watermark has passed, in log order.
@@ -524,20 +462,20 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         // A closed shard must not trust the high watermark. This node may have become a follower,
         // truncated the records, and become the leader again. The high watermark would then cover
         // other records at the same offsets.
-        if self.phase.get() != ACTIVE {
+        if self.lifecycle.phase() != Phase::Active {
             return;
         }
 
         let is_committed = |write: &mut UncommittedWrite<M>| write.next_offset() <= committed_end;
         while let Some(write) = self.uncommitted.pop_front_if(is_committed) {
-            match write.written {
-                Written::Records(unit) => self.complete_unit(unit, write.first_offset),
-                Written::End {
+            match write.content {
+                WriteContent::Records(unit) => self.complete_unit(unit, write.first_offset),
+                WriteContent::Marker {
                     producer_id,
-                    committed,
+                    is_commit,
                     sender,
                 } => {
-                    self.machine.end_transaction(producer_id, committed);
+                    self.machine.end_transaction(producer_id, is_commit);
                     send_marker_result(sender, Ok(()));
                 }
             }
@@ -567,6 +505,16 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
+    fn fail_units(&mut self, units: Vec<Unit<M>>, error: ErrorCode) {
+        for unit in units {
+            self.fail(FailedWrite {
+                delayed_responses: unit.delayed_responses,
+                then: unit.then,
+                error,
+            });
+        }
+    }
+
     /// Reports a failed write to its callers and, if it waits for the result, to the machine.
     fn fail(&mut self, write: FailedWrite<M>) {
         for (token, _) in write.delayed_responses {
@@ -578,19 +526,61 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.apply_outcome(outcome);
         }
     }
+}
+
+/// Timers of the machine, such as session timeouts. [`CommandsBeforeTimers`] explains why the
+/// queued commands run first.
+impl<M: Machine, J: CoordinatorLog> Task<M, J> {
+    /// Expires the timers that are due, unless commands have to run first.
+    fn expire_timers_after_queued_commands(&mut self) {
+        if self.is_blocked() {
+            // More commands will queue up, so they are counted when the block has ended.
+            self.commands_before_timers.reset();
+            return;
+        }
+
+        let queued_count = self.commands.len() + self.pending_commands.len();
+        self.commands_before_timers
+            .start_if_not_counted(queued_count);
+        if self.commands_before_timers.is_processed() {
+            self.commands_before_timers.reset();
+            self.expire_timers();
+        }
+    }
+
+    fn expire_timers(&mut self) {
+        while let Some(outcome) = self.machine.expire(self.now()) {
+            self.apply_outcome(outcome);
+        }
+    }
+}
+
+/// Commit timeouts: sends an error to the callers that have waited too long.
+impl<M: Machine, J: CoordinatorLog> Task<M, J> {
+    /// Checks the three places in which a caller can wait.
+    fn time_out_callers(&mut self) {
+        self.time_out_uncommitted();
+        let now = Instant::now();
+        self.pending_commands.time_out(now, timeout_error());
+        self.time_out_deferred(now);
+    }
 
     /// Sends a timeout error to the callers whose records are not committed in time. The records
     /// may still be committed later, so the machine replays them then; otherwise its state would
     /// differ from the log.
     fn time_out_uncommitted(&mut self) {
         let now = Instant::now();
-        let error = client_error(ErrorCode::RequestTimedOut);
 
         let mut failed_writes = Vec::new();
         for write in &mut self.uncommitted {
-            if write.deadline <= now && write.has_waiting_callers() {
-                let failed = write.time_out(error);
-                failed_writes.extend(failed);
+            if write.deadline > now || !write.must_report_timeout() {
+                continue;
+            }
+            match &mut write.content {
+                WriteContent::Records(unit) => failed_writes.push(take_timed_out(unit)),
+                WriteContent::Marker { sender, .. } => {
+                    send_marker_result(sender.take(), Err(timeout_error()));
+                }
             }
         }
 
@@ -599,24 +589,17 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Sends a timeout error to callers whose commands wait behind uncommitted records. The
-    /// commands are still executed, as in Kafka: a member that has sent LeaveGroup leaves the
-    /// group.
-    fn time_out_held(&mut self) {
-        let now = Instant::now();
-        let error = client_error(ErrorCode::RequestTimedOut);
-        self.held.time_out(now, error);
+    /// Sends a timeout error to the callers whose commands the machine itself has deferred until
+    /// the commit of a write, if a write is overdue.
+    fn time_out_deferred(&mut self, now: Instant) {
+        if !self.has_overdue_write(now) {
+            return;
+        }
 
-        // The machine itself may have deferred commands until an overdue write is committed.
-        if self.has_overdue_write(now) {
-            let timeout_ms =
-                i64::try_from(self.options.commit_timeout.as_millis()).unwrap_or(i64::MAX);
-            let late = self
-                .machine
-                .deferred_before(self.now().uptime_ms - timeout_ms);
-            for token in late {
-                self.respond(token, M::failure(error));
-            }
+        let timeout_ms = i64::try_from(self.options.commit_timeout.as_millis()).unwrap_or(i64::MAX);
+        let cutoff_uptime_ms = self.now().uptime_ms - timeout_ms;
+        for token in self.machine.deferred_before(cutoff_uptime_ms) {
+            self.respond(token, M::failure(timeout_error()));
         }
     }
 
@@ -625,30 +608,17 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             .front()
             .is_some_and(|oldest| oldest.deadline <= now)
     }
+}
 
-    fn respond(&mut self, token: Token, response: M::Response) {
-        if let Some(sender) = self.callers.remove(&token) {
-            // The caller may have stopped waiting; the command has been executed anyway.
-            let _ = sender.send(response);
-            self.has_responded = true;
-        }
-    }
-
-    fn now(&self) -> Now {
-        let uptime_ms = i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX);
-        Now {
-            wall_ms: self.options.clock.now_ms(),
-            uptime_ms,
-        }
-    }
-
+/// Time and deadlines: determines how long the loop may sleep.
+impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     /// Returns when the loop must run again without a command or a commit.
     fn next_deadline(&self) -> Instant {
         let deadlines = [
             self.timer_deadline(),
             self.commit_deadline(),
             self.deferred_check_deadline(),
-            self.held.deadline(),
+            self.pending_commands.deadline(),
         ];
         let earliest = deadlines.into_iter().flatten().min();
         earliest.unwrap_or_else(|| Instant::now() + IDLE_SLEEP)
@@ -669,28 +639,167 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         let write = self
             .uncommitted
             .iter()
-            .find(|write| write.has_waiting_callers())?;
+            .find(|write| write.must_report_timeout())?;
         Some(write.deadline)
     }
 
-    /// The machine may have deferred commands until an overdue write is committed. Their deadlines
-    /// are not known here, so the loop wakes up periodically for `time_out_held`. Their errors are
-    /// then at most an eighth of the timeout late.
+    /// Returns when `time_out_deferred` must run next. The machine does not report the deadlines of
+    /// its deferred commands, so the loop checks them periodically while a write is overdue.
     fn deferred_check_deadline(&self) -> Option<Instant> {
         let oldest = self.uncommitted.front()?;
         let now = Instant::now();
-        (oldest.deadline <= now).then(|| now + self.options.commit_timeout / 8)
+        (oldest.deadline <= now)
+            .then(|| now + self.options.commit_timeout / DEFERRED_CHECKS_PER_TIMEOUT)
     }
+
+    /// Returns the deadline of a command or a write that starts to wait now.
+    fn new_deadline(&self) -> Instant {
+        Instant::now() + self.options.commit_timeout
+    }
+
+    fn now(&self) -> Now {
+        let uptime_ms = i64::try_from(self.started.elapsed().as_millis()).unwrap_or(i64::MAX);
+        Now {
+            wall_ms: self.options.clock.now_ms(),
+            uptime_ms,
+        }
+    }
+}
+
+/// The commands that must be processed before the timers expire. This prevents the following:
+///
+/// 1. The loop is blocked for longer than a session timeout, and heartbeats queue up.
+/// 2. The block ends, and the session timers are overdue.
+/// 3. The timers expire first, and remove members whose heartbeats are in the queue.
+///
+/// The queued commands are counted once, and the timers wait until that many are processed. Later
+/// commands do not count, because a steady load would then postpone the timers forever.
+#[derive(Default)]
+struct CommandsBeforeTimers {
+    /// Number of counted commands that are not processed yet; `None` until they are counted.
+    remaining: Option<usize>,
+}
+
+impl CommandsBeforeTimers {
+    fn start_if_not_counted(&mut self, queued_count: usize) {
+        if self.remaining.is_none() {
+            self.remaining = Some(queued_count);
+        }
+    }
+
+    fn record_command(&mut self) {
+        if let Some(remaining) = &mut self.remaining {
+            *remaining = remaining.saturating_sub(1);
+        }
+    }
+
+    fn is_processed(&self) -> bool {
+        self.remaining == Some(0)
+    }
+
+    fn reset(&mut self) {
+        self.remaining = None;
+    }
+}
+
+/// Tracks whether a response may have put the task of its caller into tokio's LIFO slot.
+///
+/// tokio keeps the most recently woken task in a slot of the current thread, from which other
+/// threads cannot steal. An append may block this thread and thus delay the response, so the loop
+/// releases the slot before each append.
+#[derive(Default)]
+struct LifoSlot {
+    may_be_occupied: bool,
+}
+
+impl LifoSlot {
+    /// Records that a response has woken the task of its caller.
+    fn record_wake(&mut self) {
+        self.may_be_occupied = true;
+    }
+
+    /// Records that the loop has yielded, which has let the woken task run.
+    fn record_yield(&mut self) {
+        self.may_be_occupied = false;
+    }
+
+    /// Lets another thread run the woken task, if there is one.
+    fn release(&mut self) {
+        if self.may_be_occupied {
+            self.may_be_occupied = false;
+            release_lifo_slot();
+        }
+    }
+}
+
+/// Records in the log that the high watermark has not passed yet.
+struct UncommittedWrite<M: Machine> {
+    content: WriteContent<M>,
+    first_offset: i64,
+    /// When the waiting callers get a timeout error.
+    deadline: Instant,
+}
+
+enum WriteContent<M: Machine> {
+    Records(Unit<M>),
+    /// End of a transaction. The sender is `None` if its caller has already received a timeout.
+    Marker {
+        producer_id: i64,
+        is_commit: bool,
+        sender: Option<MarkerResultSender>,
+    },
+}
+
+impl<M: Machine> UncommittedWrite<M> {
+    fn next_offset(&self) -> i64 {
+        let record_count = match &self.content {
+            WriteContent::Records(unit) => unit.records.len() as i64,
+            WriteContent::Marker { .. } => 1,
+        };
+        self.first_offset + record_count
+    }
+
+    /// Returns whether a timeout of this write must still be reported, to a caller or to the
+    /// machine.
+    fn must_report_timeout(&self) -> bool {
+        match &self.content {
+            WriteContent::Records(unit) => {
+                !unit.delayed_responses.is_empty() || resumes_with_error_on_timeout(&unit.then)
+            }
+            WriteContent::Marker { sender, .. } => sender.is_some(),
+        }
+    }
+}
+
+/// Takes from a unit what has to fail when its write times out, so that a later commit does not
+/// respond or resume the machine a second time.
+fn take_timed_out<M: Machine>(unit: &mut Unit<M>) -> FailedWrite<M> {
+    let mut failed = FailedWrite {
+        delayed_responses: std::mem::take(&mut unit.delayed_responses),
+        then: AfterCommit::Nothing,
+        error: timeout_error(),
+    };
+
+    // Any other action stays in the unit and runs after the commit.
+    if resumes_with_error_on_timeout(&unit.then) {
+        failed.then = std::mem::replace(&mut unit.then, AfterCommit::Nothing);
+    }
+    failed
 }
 
 /// Returns whether the machine resumes with an error when the write times out, instead of waiting
 /// for the commit.
-fn continues_after_timeout<M: Machine>(then: &AfterCommit<M>) -> bool {
+fn resumes_with_error_on_timeout<M: Machine>(then: &AfterCommit<M>) -> bool {
     matches!(then, AfterCommit::Resume(resume) if M::continues_after_timeout(resume))
 }
 
 fn is_exclusive<M: Machine>(queued: &Queued<M>) -> bool {
     matches!(queued, Queued::Command { command, .. } if M::is_exclusive(command))
+}
+
+/// Returns the error for callers that have waited longer than the commit timeout.
+fn timeout_error() -> ErrorCode {
+    client_error(ErrorCode::RequestTimedOut)
 }
 
 /// Converts the error of a failed append to one that makes clients look up the coordinator again or

@@ -10,10 +10,13 @@
 //! and values from the source partition. Every attempt repeats all three, so a write that waits for
 //! a retry holds no records in memory.
 //!
-//! The permissions of the group's members do not matter. With an authorizer, the writer sends
-//! Produce and CreateTopics requests to the inter-broker listener, also to that of this broker, so
-//! the ACLs of the broker's principal apply as in Kafka. Without one, this broker needs no
-//! connection to itself, which the advertised address of a container may not allow.
+//! Writes need the permissions of the broker, not those of the group's members:
+//!
+//! - With an authorizer, the writer sends Produce and CreateTopics requests to the inter-broker
+//!   listener, even if this broker is the recipient. The ACLs of the broker's principal then apply,
+//!   as in Kafka.
+//! - Without an authorizer, the writer appends to local partitions directly. This avoids a
+//!   connection of the broker to itself, which the advertised address of a container may not allow.
 
 mod batch;
 mod originals;
@@ -67,7 +70,7 @@ pub struct DeadLetterWriter {
     node_id: i32,
     has_authorizer: bool,
     replicas: Arc<ReplicaManager>,
-    /// `None` if no connections to other brokers are configured; such a node is the only broker.
+    /// `None` if this node has no settings with which it can connect to the inter-broker listener.
     others: Option<OtherBrokers>,
     controller: ControllerLink,
     clock: Arc<dyn Clock>,
@@ -205,14 +208,14 @@ impl DeadLetterWriter {
         // After a leader change, the source log may have been truncated while it was read.
         check_source(letters)?;
 
-        self.count(&letters.group_id, |counts| counts.produce_requests += 1);
+        self.update_counts(&letters.group_id, |counts| counts.produce_requests += 1);
         if queue.leader == self.node_id && !self.has_authorizer {
             self.append(&queue, batch.bytes).await?;
         } else {
             self.produce(&queue, batch.bytes).await?;
         }
 
-        self.count(&letters.group_id, |counts| {
+        self.update_counts(&letters.group_id, |counts| {
             counts.written_records += batch.record_count;
         });
         Ok(batch.remaining)
@@ -277,16 +280,11 @@ impl DeadLetterWriter {
             Bytes::new()
         };
 
-        // Records in remote storage are downloaded a part at a time. After a download, the batch
-        // ends with the downloaded records; the next one downloads more. Without a download, there
-        // is no such limit, which `i64::MAX` expresses.
-        let last_downloaded = headers_in(&downloaded).map_while(Result::ok).last();
-
         let spec = BatchSpec {
             group_id: letters.group_id.clone(),
             source: letters.source.name().clone(),
             ranges: letters.ranges.clone(),
-            end_offset: last_downloaded.map_or(i64::MAX, |last| last.batch.next_offset()),
+            end_offset: batch_end_offset(&downloaded),
             bytes_max: queue.batch_bytes_max,
             now_ms: self.clock.now_ms(),
         };
@@ -340,8 +338,7 @@ impl DeadLetterWriter {
             .map_err(WriteError::Produce)
     }
 
-    /// Returns the connection to a broker. `others` is missing if this node cannot log in at the
-    /// inter-broker listener.
+    /// Returns the connection to the inter-broker listener of a broker, which may be this one.
     fn broker(&self, id: i32) -> Result<OtherBroker, WriteError> {
         let others = self.others.as_ref().ok_or(WriteError::NoCredentials)?;
         let broker = others.get(&self.image(), id);
@@ -366,7 +363,7 @@ impl DeadLetterWriter {
             error,
             WriteError::Produce(_) | WriteError::Peer(_) | WriteError::Invalid(_)
         );
-        self.count(&letters.group_id, |counts| {
+        self.update_counts(&letters.group_id, |counts| {
             counts.dropped_records += records;
             counts.failed_produce_requests += u64::from(has_produced);
         });
@@ -384,16 +381,18 @@ impl DeadLetterWriter {
         }
     }
 
-    fn count(&self, group_id: &str, change: impl FnOnce(&mut DeadLetterCounts)) {
+    fn update_counts(&self, group_id: &str, change: impl FnOnce(&mut DeadLetterCounts)) {
         self.with_group(group_id, |group| change(&mut group.counts));
     }
 
+    /// Runs `action` on the state of a group, which is created on first use.
+    ///
+    /// Before a group is added, the groups that no longer have a queue are removed. The number of
+    /// group configurations therefore limits the size of the map.
     fn with_group<T>(&self, group_id: &str, action: impl FnOnce(&mut Group) -> T) -> T {
         let image = self.image();
         let mut groups = self.groups.lock();
         if !groups.contains_key(group_id) {
-            // Groups without a queue are removed here, so the map is bounded by the group
-            // configurations.
             groups.retain(|group_id, _| topic::is_configured(&image, group_id));
         }
 
@@ -406,6 +405,17 @@ impl DeadLetterWriter {
 
     fn image(&self) -> Arc<Image> {
         self.controller.published().borrow().clone()
+    }
+}
+
+/// Returns the offset before which the next batch of dead letters must end.
+///
+/// Records in remote storage are downloaded a part at a time, so a batch covers only the downloaded
+/// records. Without a download, the offsets are unlimited.
+fn batch_end_offset(downloaded: &Bytes) -> i64 {
+    match headers_in(downloaded).map_while(Result::ok).last() {
+        Some(last) => last.batch.next_offset(),
+        None => i64::MAX,
     }
 }
 

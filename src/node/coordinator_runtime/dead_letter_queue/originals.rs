@@ -23,8 +23,8 @@ use tracing::warn;
 
 static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
-/// Decompressed size up to which the records of a batch are copied, unless the queue accepts larger
-/// batches. Kafka's limit is the `max.message.bytes` of the queue.
+/// Records are copied only from batches up to this decompressed size. If the `max.message.bytes` of
+/// the queue is larger, that is the limit, as it always is in Kafka.
 pub(super) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 /// Size of a read from remote storage.
@@ -49,18 +49,17 @@ pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes
             blocking: Blocking::Forbidden,
             ..ReadOptions::new(offset, DOWNLOAD_BYTES, ReadBound::HighWatermark)
         };
-        match source.read_remote(&options, RemoteReader::default()) {
+        let error = match source.read_remote(&options, RemoteReader::default()) {
             Ok(read) => return read.downloaded.unwrap_or_default(),
-            Err(ReplicaError::RemotePending | ReplicaError::Remote(_))
-                if tokio::time::Instant::now() < deadline =>
-            {
-                let _ = tokio::time::timeout(DOWNLOAD_RETRY, reader.woken()).await;
-            }
-            Err(error) => {
-                log_failure(&source.log(), offset, &error);
-                break;
-            }
+            Err(error) => error,
+        };
+
+        let is_retriable = matches!(error, ReplicaError::RemotePending | ReplicaError::Remote(_));
+        if !is_retriable || tokio::time::Instant::now() >= deadline {
+            log_failure(&source.log(), offset, &error);
+            break;
         }
+        let _ = tokio::time::timeout(DOWNLOAD_RETRY, reader.woken()).await;
     }
 
     Bytes::new()
@@ -102,8 +101,16 @@ pub(super) struct Originals<'a> {
     decompressed_bytes_max: usize,
     /// Remaining records of the current batch; `None` if it has none to copy.
     records: Option<Peekable<Records>>,
-    /// Offset from which the next batch must be read; `None` if nothing more can be read.
-    next_offset: Option<i64>,
+    next_batch: NextBatch,
+}
+
+/// Where the cursor continues after the current batch.
+#[derive(Clone, Copy)]
+enum NextBatch {
+    /// The records from this offset on are in a batch that has not been read yet.
+    From(i64),
+    /// The log has ended, or has failed in a way that would repeat for each further offset.
+    Unavailable,
 }
 
 impl<'a> Originals<'a> {
@@ -116,14 +123,14 @@ impl<'a> Originals<'a> {
             decompressed_bytes_max: queue_bytes_max
                 .clamp(DECOMPRESSED_BYTES_MAX, DECOMPRESSED_BATCH_BYTES_MAX),
             records: None,
-            next_offset: Some(log.log_start_offset()),
+            next_batch: NextBatch::From(log.log_start_offset()),
         }
     }
 
     /// Returns the record at `offset`, or `None` if it was deleted or cannot be read. Offsets must
     /// increase from call to call. Blocks on disk I/O.
     pub fn get(&mut self, offset: i64) -> Option<Record> {
-        let needs_next_batch = self.next_offset.is_some_and(|next| offset >= next);
+        let needs_next_batch = matches!(self.next_batch, NextBatch::From(next) if offset >= next);
         if needs_next_batch {
             let result = self.read_batch(offset);
             if let Err(error) = result {
@@ -146,9 +153,8 @@ impl<'a> Originals<'a> {
     /// Reads the batch that contains `offset`, or the next one if compaction has removed it.
     fn read_batch(&mut self, offset: i64) -> Result<(), Box<dyn Error>> {
         self.records = None;
-        // Assume a failure, after which `get` reads nothing more instead of failing again for each
-        // offset. `next_offset` is set again if reading can continue.
-        self.next_offset = None;
+        // This value stays unless a batch is found, or the log reports where it is readable again.
+        self.next_batch = NextBatch::Unavailable;
 
         // Downloaded batches that end before `offset` are discarded.
         while let Some(first) = self.first_downloaded() {
@@ -165,17 +171,15 @@ impl<'a> Originals<'a> {
     fn read_local_batch(&mut self, offset: i64) -> Result<(), Box<dyn Error>> {
         // A read returns at least one whole batch, so this limit selects exactly one.
         let max_bytes = 1;
-        let read = self
-            .log
-            .read(&ReadOptions::new(offset, max_bytes, ReadBound::LogEnd));
-
-        // The records after a damaged or a remote range are readable.
-        match read {
-            Err(ReadError::Corrupt { next_offset, .. }) => self.next_offset = Some(next_offset),
-            Err(ReadError::Tiered) => self.next_offset = Some(self.log.local_start_offset()),
-            _ => {}
-        }
-        let Some(slice) = read?.slice else {
+        let options = ReadOptions::new(offset, max_bytes, ReadBound::LogEnd);
+        let read = match self.log.read(&options) {
+            Ok(read) => read,
+            Err(error) => {
+                self.next_batch = self.next_batch_after(&error);
+                return Err(error.into());
+            }
+        };
+        let Some(slice) = read.slice else {
             return Ok(());
         };
 
@@ -187,13 +191,25 @@ impl<'a> Originals<'a> {
         self.open(positioned.batch, bytes)
     }
 
+    /// Returns where the cursor continues after a failed read. The records after a damaged range or
+    /// a range in remote storage are readable.
+    fn next_batch_after(&self, error: &ReadError) -> NextBatch {
+        match error {
+            ReadError::Corrupt { next_offset, .. } => NextBatch::From(*next_offset),
+            ReadError::Tiered => NextBatch::From(self.log.local_start_offset()),
+            _ => NextBatch::Unavailable,
+        }
+    }
+
+    /// Returns the header of the first downloaded batch that has not been read yet.
     fn first_downloaded(&self) -> Option<AnyBatch> {
-        Some(headers_in(&self.downloaded).next()?.ok()?.batch)
+        let first = headers_in(&self.downloaded).next()?.ok()?;
+        Some(first.batch)
     }
 
     /// Makes a batch the current one. A control batch has no records to copy.
     fn open(&mut self, batch: AnyBatch, bytes: &[u8]) -> Result<(), Box<dyn Error>> {
-        self.next_offset = Some(batch.next_offset());
+        self.next_batch = NextBatch::From(batch.next_offset());
 
         let is_control = matches!(batch, AnyBatch::Current(header) if header.is_control());
         if !is_control {

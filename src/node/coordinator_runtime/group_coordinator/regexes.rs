@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_coordinator::consumer::regex::{RegexResolution, ResolvedRegexes};
+use ottla_coordinator::consumer::regex::{RegexResolution, ResolutionResult};
 use ottla_coordinator::{Command, GroupShard, Response};
 use ottla_tasks::{critical, spawn_blocking};
 use tokio::sync::Semaphore;
@@ -52,13 +52,13 @@ impl RegexWorker {
         };
 
         // The shard gets a result even if the thread has failed.
-        let resolved = resolved.unwrap_or_else(|| ResolvedRegexes::none(group_id));
+        let resolved = resolved.unwrap_or_else(|| ResolutionResult::none(group_id));
         self.shard.notify(Command::RegexesResolved(resolved));
     }
 }
 
 /// Matches the expressions of one group against the topics. Blocks.
-fn run(resolution: RegexResolution) -> ResolvedRegexes {
+fn run(resolution: RegexResolution) -> ResolutionResult {
     let deadline = Instant::now() + RESOLUTION_TIME_MAX;
     let resolved = resolution.run(|| Instant::now() < deadline);
 

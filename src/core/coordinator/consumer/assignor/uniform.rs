@@ -5,8 +5,9 @@
 //! Otherwise, each partition goes to the subscriber with the fewest partitions, and partitions then
 //! move as long as this improves the balance.
 //!
-//! The *quota* is the number of partitions divided by the number of members, rounded down. The
-//! *load* of a member is the number of partitions assigned to it so far.
+//! The *quota* of a member is the number of partitions that it must receive: an equal share, plus
+//! one for some members if the partitions cannot be divided evenly. The *load* of a member is the
+//! number of partitions assigned to it so far.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -122,15 +123,13 @@ impl Quotas {
 
     /// Takes the quota of the next member, which keeps `retained_count` of its previous partitions.
     ///
-    /// The larger quota should go to members that can fill it with their previous partitions,
-    /// because fewer partitions move then. Example: there are 3 partitions, A had one and B had
-    /// two. If A took the larger quota, a partition would move from B to A for no gain. A therefore
-    /// passes it on, unless too few members follow to take all extra partitions.
+    /// An extra partition preferably goes to a member that already has it, so that it does not
+    /// move. Any other member only receives one if all remaining members must take one.
     fn take(&mut self, retained_count: usize) -> usize {
+        let has_retained_extra = retained_count > self.base;
+        let must_take_extra = self.extras_left >= self.members_left;
         self.members_left -= 1;
 
-        let has_retained_extra = retained_count > self.base;
-        let must_take_extra = self.members_left < self.extras_left;
         if has_retained_extra || must_take_extra {
             self.extras_left -= 1;
             self.base + 1
@@ -168,6 +167,7 @@ struct MixedSubscriptions<'a> {
 #[derive(Default)]
 struct Load {
     partitions: usize,
+    /// Indexes into `subscriber_sets` of the sets that contain the member.
     set_indexes: Vec<usize>,
 }
 
@@ -189,13 +189,14 @@ impl<'a> MixedSubscriptions<'a> {
             loads: members.keys().map(|id| (id, Load::default())).collect(),
         };
 
-        let mut set_indexes: BTreeMap<Vec<&Arc<str>>, usize> = BTreeMap::new();
+        // Topics with the same subscribers receive the same set.
+        let mut index_by_subscribers: BTreeMap<Vec<&Arc<str>>, usize> = BTreeMap::new();
         for (topic, subscribers) in subscribers_by_topic {
-            let set_index = match set_indexes.get(&subscribers) {
+            let set_index = match index_by_subscribers.get(&subscribers) {
                 Some(set_index) => *set_index,
                 None => assignor.add_subscriber_set(&subscribers),
             };
-            set_indexes.insert(subscribers, set_index);
+            index_by_subscribers.insert(subscribers, set_index);
             assignor.set_of_topic.insert(topic, set_index);
         }
 

@@ -34,7 +34,7 @@ pub(crate) struct Downgraded {
 
 /// Returns whether the group can become a classic group once the `leaving` members are removed: at
 /// least one and at most `max_size` members stay, and all of them use the classic protocol.
-pub(in crate::consumer) fn only_classic_without(
+pub(in crate::consumer) fn can_downgrade_without(
     group: &ConsumerGroup,
     leaving: &[&Member],
     max_size: usize,
@@ -64,7 +64,9 @@ pub(in crate::consumer) fn downgrade(
         .collect();
 
     let rebalance_reason = Some("last member of the consumer protocol left");
-    conversion_step(group, &staying, None, rebalance_reason, topics, now).ok()
+    let classic = to_classic_group(group, &staying, topics, now).ok()?;
+    let tombstones = group.tombstones(None);
+    Some(conversion_step(tombstones, classic, rebalance_reason))
 }
 
 /// Returns the step that converts the group into a classic one after the classic member `new` has
@@ -72,8 +74,8 @@ pub(in crate::consumer) fn downgrade(
 ///
 /// `has_stale_target` means that the group epoch has advanced since the target was computed.
 ///
-/// The caller must put the records of the replacement before the returned records. The tombstones
-/// among the returned records delete `new`, because `old` no longer exists at that point.
+/// The caller writes one batch with two parts. Its own records come first, and replace `old` by
+/// `new` in the consumer group. The returned records then convert that group.
 pub(super) fn downgrade_after_replacement(
     group: &ConsumerGroup,
     old: &Member,
@@ -96,45 +98,45 @@ pub(super) fn downgrade_after_replacement(
         None
     };
 
-    let replaced = Some((&*old.id, &*new.id));
-    conversion_step(group, &members, replaced, rebalance_reason, topics, now)
+    let classic = to_classic_group(group, &members, topics, now)?;
+    let tombstones = group.tombstones(Some((&*old.id, &*new.id)));
+    Ok(conversion_step(tombstones, classic, rebalance_reason))
 }
 
-/// Returns the step that replaces the group by a classic group with these members. `replaced`
-/// contains the old and the new id of a member that is replaced in the same batch.
+/// Returns the step that writes the tombstones of the consumer group, and then the classic group.
 fn conversion_step(
-    group: &ConsumerGroup,
-    members: &[&Member],
-    replaced: Option<(&str, &str)>,
+    tombstones: Vec<Record>,
+    classic: ClassicGroup,
     rebalance_reason: Option<&'static str>,
-    topics: &Topics,
-    now: Now,
-) -> Result<GroupOutcome, SchemaError> {
-    let classic = to_classic_group(group, members, topics, now)?;
-
-    // The coordinator may fail over after this record is committed but before the members have
-    // rejoined. The next coordinator would load a stable group and never finish the assignment. A
-    // record with members but no leader tells it to start a rebalance
-    // (`ClassicGroup::from_record`).
+) -> GroupOutcome {
     let mut classic_record = classic.metadata_record(|member| member.assignment.clone());
-    if rebalance_reason.is_some()
-        && let Record::GroupMetadata(_, Some(value)) = &mut classic_record
-    {
-        value.leader = None;
+    if rebalance_reason.is_some() {
+        mark_for_rebalance(&mut classic_record);
     }
 
-    let mut records = group.tombstones(replaced);
+    let mut records = tombstones;
     records.push(classic_record);
 
     let downgraded = Downgraded {
         group: classic,
         rebalance_reason,
     };
-    Ok(GroupOutcome {
+    GroupOutcome {
         records,
         downgraded: Some(downgraded),
         ..GroupOutcome::default()
-    })
+    }
+}
+
+/// Removes the leader from the record of a classic group, so that a coordinator that loads the
+/// record starts a rebalance (`ClassicGroup::from_record`).
+///
+/// The coordinator may fail over before the members have rejoined. Without this mark, the next
+/// coordinator would load a stable group and never finish the assignment.
+fn mark_for_rebalance(classic_record: &mut Record) {
+    if let Record::GroupMetadata(_, Some(value)) = classic_record {
+        value.leader = None;
+    }
 }
 
 /// Converts the group. The members keep their current assignment instead of the target assignment,

@@ -24,10 +24,9 @@ use crate::command::{Command, JoinGroup, Joined, Protocol, Response, TIMEOUT_UNC
 use crate::config::ConsumerGroupConfig;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::{ConsumerMemberDetails, Member};
-use crate::consumer::member_update::{MemberUpdate, Subscribed};
+use crate::consumer::member_update::MemberUpdate;
 use crate::consumer_protocol::{self, PROTOCOL_TYPE, Subscription};
 use crate::machine::{Now, Outcome, Token};
-use crate::modern_group::assignment::Partitions;
 use crate::modern_group::{GroupOutcome, Wait};
 use crate::records::{ClassicMemberMetadata, ClassicProtocol, Record};
 use crate::shard::GroupShard;
@@ -118,33 +117,45 @@ impl GroupShard {
             return Ok((GroupOutcome::default(), joined));
         }
 
-        let mut join = self.compute_classic_join(group, request, member_id, config, now)?;
-        // Unless the records start a new group epoch, the subscribed topics are unchanged, and
-        // later requests can skip that check.
-        self.mark_hash_checked(id, &join.records);
-        self.member_timers.cancel(Wait::Join, id, &join.member.id);
-
-        let step = match join.downgrade_step {
-            None => {
-                self.await_sync(id, &join.member, request.session_timeout_ms, now);
-                GroupOutcome::records(join.records)
-            }
-            // The records of the member precede those of the downgrade. The classic group starts
-            // its own timers.
-            Some(mut step) => {
-                join.records.append(&mut step.records);
-                step.records = join.records;
-                step
-            }
-        };
-        Ok((step, join_response(&join.member, join.protocol_name)))
+        let join = self.compute_classic_join(group, request, member_id, config, now)?;
+        Ok(self.accept_classic_join(id, join, request.session_timeout_ms, now))
     }
 
-    /// Starts the timers of a member that has joined and must send SyncGroup next.
-    fn await_sync(&mut self, id: &Arc<str>, member: &Member, session_timeout_ms: i32, now: Now) {
+    /// Updates the timers of a member that has joined. Returns the step to write and the response.
+    fn accept_classic_join(
+        &mut self,
+        id: &Arc<str>,
+        join: ClassicJoin,
+        session_timeout_ms: i32,
+        now: Now,
+    ) -> (GroupOutcome, Joined) {
+        let ClassicJoin {
+            member,
+            protocol_name,
+            mut records,
+            downgrade_step,
+        } = join;
+        let joined = join_response(&member, protocol_name);
+
+        // The join has compared the subscribed topics with the current topic metadata, so later
+        // requests need not repeat that.
+        self.mark_hash_checked(id, &records);
+
+        // If the member was asked to rejoin, it has now done so in time.
         let timers = &mut self.member_timers;
+        timers.cancel(Wait::Join, id, &member.id);
+
+        // The records of a downgrade follow those of the member. The classic group starts its own
+        // timers.
+        if let Some(step) = downgrade_step {
+            records.extend(step.records);
+            return (GroupOutcome { records, ..step }, joined);
+        }
+
+        // The member must send SyncGroup next.
         timers.start(Wait::Session, id, &member.id, session_timeout_ms, now);
         timers.start(Wait::Sync, id, &member.id, member.rebalance_timeout_ms, now);
+        (GroupOutcome::records(records), joined)
     }
 
     /// Computes the effect of a join, in the same steps as for a heartbeat of the consumer
@@ -172,26 +183,42 @@ impl GroupShard {
         let old = member_before_join(&mut update, request, static_member, member_id)?;
         let (protocol_name, subscription) = parse_subscription(&request.protocols)?;
         let updated = updated_member(&old, request, &subscription);
-        let mut subscribed = update.subscribe(&old, updated)?;
+        let mut draft = update.subscribe(&old, updated)?;
 
-        let owned = subscription.owned(update.topics);
-        let downgrade_step = match static_member {
-            Some(replaced) if self.replaces_last_consumer(group, replaced) => {
-                let step =
-                    replace_and_downgrade(&mut update, replaced, &mut subscribed, &owned, now)?;
-                Some(step)
-            }
-            _ => {
-                update.assign(&mut subscribed, Some(&owned))?;
-                None
-            }
+        let owned = subscription.owned(&self.topics);
+        let replaced = static_member.filter(|member| self.replaces_last_consumer(group, member));
+        let Some(last_consumer) = replaced else {
+            // The usual case: the group remains a consumer group.
+            update.assign(&mut draft, Some(&owned))?;
+            return Ok(ClassicJoin {
+                member: draft.member,
+                protocol_name,
+                records: update.records,
+                downgrade_step: None,
+            });
         };
 
+        // The group becomes a classic group, so no new target is computed. If the existing one is
+        // stale, the classic group rebalances.
+        let has_stale_target = group.assignment_epoch < draft.epoch;
+        if !has_stale_target {
+            update.assign_existing_target(&mut draft, Some(&owned))?;
+        }
+        let downgrade_step = downgrade::downgrade_after_replacement(
+            group,
+            last_consumer,
+            &draft.member,
+            has_stale_target,
+            &self.topics,
+            now,
+        )
+        .map_err(|_| ErrorCode::UnknownServerError)?;
+
         Ok(ClassicJoin {
-            member: subscribed.member,
+            member: draft.member,
             protocol_name,
             records: update.records,
-            downgrade_step,
+            downgrade_step: Some(downgrade_step),
         })
     }
 
@@ -219,39 +246,13 @@ impl GroupShard {
     /// Returns whether `old` is the last member of the consumer protocol, and the group may become
     /// a classic group when a classic member replaces it.
     fn replaces_last_consumer(&self, group: &ConsumerGroup, old: &Member) -> bool {
-        // `old` is not classic but all other members are, and they fit into `group.max.size`.
-        old.details.classic.is_none()
-            && group.classic_members() + 1 == group.members().len()
-            && group.members().len() <= self.config.max_size
-            && self.config.consumer_migration.allows_downgrade()
-    }
-}
+        let member_count = group.members().len();
+        let is_last_consumer =
+            old.details.classic.is_none() && group.classic_members() + 1 == member_count;
+        let fits_classic_group = member_count <= self.config.max_size;
 
-/// Returns the step that converts the group after a classic member has replaced the last member of
-/// the consumer protocol. No new target assignment is computed: if the existing one is stale, the
-/// classic group rebalances.
-fn replace_and_downgrade(
-    update: &mut MemberUpdate<'_>,
-    replaced: &Member,
-    subscribed: &mut Subscribed,
-    owned: &Partitions,
-    now: Now,
-) -> Result<GroupOutcome, ErrorCode> {
-    let group = update.group;
-    let has_stale_target = group.assignment_epoch < subscribed.epoch;
-    if !has_stale_target {
-        update.assign_existing_target(subscribed, Some(owned))?;
+        is_last_consumer && fits_classic_group && self.config.consumer_migration.allows_downgrade()
     }
-
-    downgrade::downgrade_after_replacement(
-        group,
-        replaced,
-        &subscribed.member,
-        has_stale_target,
-        update.topics,
-        now,
-    )
-    .map_err(|_| ErrorCode::UnknownServerError)
 }
 
 /// Returns the member id of the request, or a new one. New ids in a consumer group are plain UUIDs,
@@ -343,11 +344,14 @@ fn updated_member(old: &Member, request: &JoinGroup, subscription: &Subscription
 /// assignment.
 fn join_response(member: &Member, protocol: String) -> Joined {
     Joined {
+        error: ErrorCode::None,
+        member_id: member.id.to_string(),
         generation_id: member.epoch,
         protocol_type: Some(PROTOCOL_TYPE.to_owned()),
         protocol_name: Some(protocol),
-        // A response without an error, a leader or members.
-        ..Joined::error(&member.id, ErrorCode::None)
+        leader: String::new(),
+        skip_assignment: false,
+        members: Vec::new(),
     }
 }
 

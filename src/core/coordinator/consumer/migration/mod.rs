@@ -19,7 +19,7 @@ mod requests;
 mod upgrade;
 
 pub(crate) use downgrade::Downgraded;
-pub(super) use downgrade::{downgrade, only_classic_without};
+pub(super) use downgrade::{can_downgrade_without, downgrade};
 pub(super) use upgrade::upgrade;
 
 /// `group.consumer.migration.policy`: allowed conversions of groups with members.

@@ -1,13 +1,14 @@
 //! SyncGroup, Heartbeat and LeaveGroup in a consumer group.
 //!
-//! The member epoch serves as the generation of a classic member. Such a member only moves towards
-//! its target assignment when it joins, so REBALANCE_IN_PROGRESS requests a rejoin whenever it has
-//! a step to take.
+//! In a consumer group, the coordinator computes the *target assignment* (KIP-848), whose epoch is
+//! `assignment_epoch`. A *classic member* takes part in such a group with the classic protocol, and
+//! uses its member epoch as the generation. It moves towards its target in rounds:
 //!
-//! A *classic member* uses the classic protocol in a group whose assignment the coordinator
-//! computes (KIP-848). That result is the *target assignment*, and `assignment_epoch` is its epoch.
-//! Besides the session timer, two timers remove a classic member that stalls: the join timer runs
-//! from the request to rejoin until JoinGroup, and the sync timer from JoinGroup until SyncGroup.
+//! 1. The coordinator answers a Heartbeat with REBALANCE_IN_PROGRESS, and starts the join timer.
+//! 2. The member sends JoinGroup, which updates its assignment and starts the sync timer.
+//! 3. The member fetches that assignment with SyncGroup.
+//!
+//! The member is removed if one of these timers expires before its next request arrives.
 
 use std::sync::Arc;
 
@@ -81,10 +82,10 @@ impl GroupShard {
             .start(Wait::Session, &id, &member.id, timeout_ms, now);
 
         Ok(Synced {
+            error: ErrorCode::None,
             protocol_type: request.protocol_type,
             protocol_name: request.protocol_name,
             assignment,
-            ..Synced::error(ErrorCode::None)
         })
     }
 

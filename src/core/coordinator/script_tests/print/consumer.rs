@@ -1,5 +1,8 @@
 //! Formats the state of consumer groups as single lines. Topics are shown by their numeric id:
 //! `1:0,1` means partitions 0 and 1 of topic 1.
+//!
+//! `epoch 3/2` shows the group epoch and the assignment epoch. `2<3` shows the previous and the
+//! current epoch of a member.
 
 use ottla_base::Uuid;
 
@@ -24,24 +27,6 @@ pub fn described((id, group): &(String, Result<DescribedConsumerGroup, String>))
         Err(message) => return format!("{id}: {message}"),
     };
 
-    let topics = |topics: &[DescribedTopic]| {
-        join(topics, |topic| {
-            format!("{}:{}", topic.name, numbers(&topic.partitions))
-        })
-    };
-    let member = |member: &DescribedConsumerMember| {
-        format!(
-            "{}{}{} epoch {} {} has [{}] target [{}]",
-            short_id(&member.member_id),
-            if member.is_classic { " (classic)" } else { "" },
-            instance(&member.instance_id),
-            member.member_epoch,
-            subscription(&member.topic_names, &member.topic_regex),
-            topics(&member.assignment),
-            topics(&member.target_assignment),
-        )
-    };
-
     format!(
         "{} {} epoch {}/{} {} [{}]",
         group.group_id,
@@ -49,8 +34,24 @@ pub fn described((id, group): &(String, Result<DescribedConsumerGroup, String>))
         group.epoch,
         group.assignment_epoch,
         group.assignor,
-        join(&group.members, member)
+        join(&group.members, described_member)
     )
+}
+
+fn described_member(member: &DescribedConsumerMember) -> String {
+    let id = short_id(&member.member_id);
+    let classic = if member.is_classic { " (classic)" } else { "" };
+    let instance = instance(&member.instance_id);
+    let epoch = member.member_epoch;
+    let topics = subscription(&member.topic_names, &member.topic_regex);
+    let current = join(&member.assignment, described_topic);
+    let target = join(&member.target_assignment, described_topic);
+
+    format!("{id}{classic}{instance} epoch {epoch} {topics} has [{current}] target [{target}]")
+}
+
+fn described_topic(topic: &DescribedTopic) -> String {
+    format!("{}:{}", topic.name, numbers(&topic.partitions))
 }
 
 pub fn state(shard: &GroupShard, id: &str) -> String {
@@ -58,27 +59,7 @@ pub fn state(shard: &GroupShard, id: &str) -> String {
         return format!("{id}: no consumer group");
     };
 
-    let member = |member: &Member| {
-        let classic = if member.details.classic.is_some() {
-            " (classic)"
-        } else {
-            ""
-        };
-        let revoking = if member.pending_revocation.is_empty() {
-            String::new()
-        } else {
-            format!(" revoking [{}]", owned(&member.pending_revocation))
-        };
-        format!(
-            "{}{classic} {} {:?} [{}]{revoking}",
-            short_id(&member.id),
-            member.epoch,
-            member.state,
-            owned(&member.assigned)
-        )
-    };
-
-    let members: Vec<String> = group.members().map(member).collect();
+    let members: Vec<String> = group.members().map(member_state).collect();
     format!(
         "{id}: {} epoch {}/{} {}",
         group.state().name(),
@@ -88,6 +69,21 @@ pub fn state(shard: &GroupShard, id: &str) -> String {
     )
 }
 
+fn member_state(member: &Member) -> String {
+    let mut line = short_id(&member.id);
+    if member.details.classic.is_some() {
+        line += " (classic)";
+    }
+
+    let assigned = owned(&member.assigned);
+    line += &format!(" {} {:?} [{assigned}]", member.epoch, member.state);
+    if !member.pending_revocation.is_empty() {
+        line += &format!(" revoking [{}]", owned(&member.pending_revocation));
+    }
+    line
+}
+
+/// Formats a record of a consumer group. The records of other group types go to `streams::record`.
 pub fn record(record: &Record) -> String {
     match record {
         Record::ConsumerGroupMetadata(key, Some(value)) => format!(
@@ -122,22 +118,7 @@ pub fn record(record: &Record) -> String {
             partitions(&assignment::from_record(value.topic_partitions.clone()))
         ),
         Record::ConsumerGroupCurrentMemberAssignment(key, Some(value)) => {
-            let print = |topics: &[AssignedPartitions]| {
-                owned(&assignment::owned_from_record(
-                    topics.to_vec(),
-                    value.member_epoch,
-                ))
-            };
-            format!(
-                "+ current {} {} = {}<{} state {} [{}] revoking [{}]",
-                key.group,
-                short_id(&key.member),
-                value.previous_member_epoch,
-                value.member_epoch,
-                value.state,
-                print(&value.assigned_partitions),
-                print(&value.partitions_pending_revocation),
-            )
+            current_assignment_record(key, value)
         }
         Record::ConsumerGroupRegularExpression(key, Some(value)) => format!(
             "+ regex {} {} = {} version {}",
@@ -146,19 +127,8 @@ pub fn record(record: &Record) -> String {
             value.topics.join(","),
             value.version
         ),
-        tombstone => self::tombstone(tombstone),
-    }
-}
 
-fn classic(member: &ClassicMemberMetadata) -> String {
-    let names = join(&member.supported_protocols, |protocol| {
-        protocol.name.clone()
-    });
-    format!(" classic {names} session {}", member.session_timeout_ms)
-}
-
-fn tombstone(record: &Record) -> String {
-    match record {
+        // Tombstones.
         Record::ConsumerGroupMetadata(key, _) => format!("- epoch {}", key.group),
         Record::ConsumerGroupPartitionMetadata(key, _) => {
             format!("- partition-metadata {}", key.group)
@@ -182,6 +152,34 @@ fn tombstone(record: &Record) -> String {
     }
 }
 
+fn current_assignment_record(
+    key: &MemberKey,
+    value: &ConsumerGroupCurrentMemberAssignmentValue,
+) -> String {
+    let epoch = value.member_epoch;
+    let assigned = assignment::owned_from_record(value.assigned_partitions.clone(), epoch);
+    let revoking =
+        assignment::owned_from_record(value.partitions_pending_revocation.clone(), epoch);
+
+    format!(
+        "+ current {} {} = {}<{epoch} state {} [{}] revoking [{}]",
+        key.group,
+        short_id(&key.member),
+        value.previous_member_epoch,
+        value.state,
+        owned(&assigned),
+        owned(&revoking),
+    )
+}
+
+fn classic(member: &ClassicMemberMetadata) -> String {
+    let names = join(&member.supported_protocols, |protocol| {
+        protocol.name.clone()
+    });
+    format!(" classic {names} session {}", member.session_timeout_ms)
+}
+
+/// `t,u~a.*` means the topics `t` and `u`, and the regular expression `a.*`.
 fn subscription(names: &[String], regex: &Option<String>) -> String {
     match regex.as_deref() {
         None | Some("") => names.join(","),

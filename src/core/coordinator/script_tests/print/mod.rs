@@ -1,5 +1,8 @@
 //! Formats responses, records and states as single lines. Member ids are shortened:
 //! `a-00000000-0000-0000-0000-000000000001` becomes `a#1`.
+//!
+//! This file covers classic groups and offsets, and the submodules cover the other group types. A
+//! record is printed as `+ key = value`, and a tombstone as `- key`.
 
 pub mod consumer;
 pub mod share;
@@ -12,64 +15,28 @@ use ottla_base::ErrorCode;
 use crate::GroupShard;
 use crate::command::*;
 use crate::consumer_protocol::{self, Assignment};
-use crate::records::Record;
+use crate::records::{GroupKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue, Record};
+
+/// Length of a UUID in Kafka's base64 format.
+const BASE64_UUID_LENGTH: usize = 22;
 
 pub fn response(response: &Response) -> String {
     match response {
         Response::Joined(joined) => self::joined(joined),
-        Response::Synced(synced) if synced.error != ErrorCode::None => synced.error.to_string(),
-        Response::Synced(synced) => format!(
-            "synced {} {}/{}",
-            assignment(&synced.assignment),
-            or_none(&synced.protocol_type),
-            or_none(&synced.protocol_name)
-        ),
+        Response::Synced(synced) => self::synced(synced),
         Response::Heartbeat(error) => error.to_string(),
-        Response::ResolveRegexes(resolutions) => format!("{} resolutions", resolutions.len()),
-        Response::Left(members) => {
-            let member = |m: &LeftMember| {
-                format!(
-                    "{}{} {}",
-                    short_id(&m.member_id),
-                    instance(&m.group_instance_id),
-                    m.error
-                )
-            };
-            join(members, member)
-        }
+        Response::Left(members) => join(members, left_member),
+
         Response::Described(groups) => join(groups, described),
+        Response::Listed(groups) => listed_groups(groups),
+        Response::DeletedGroups(groups) => join(groups, |(id, error)| format!("{id} {error}")),
         Response::OffsetCount(count) => count.to_string(),
         Response::Rebalances(rebalances) => format!("{rebalances:?}"),
-        Response::Listed(groups) => {
-            let mut groups: Vec<String> = groups
-                .iter()
-                .map(|g| {
-                    format!(
-                        "{} {:?} {} {}",
-                        g.group_id, g.protocol_type, g.state, g.group_type
-                    )
-                })
-                .collect();
-            groups.sort();
-            groups.join(", ")
-        }
-        Response::DeletedGroups(groups) => join(groups, |(id, error)| format!("{id} {error}")),
-        Response::Offsets(topics) => join(topics, |topic| {
-            let partitions = join(&topic.partitions, |(partition, error)| {
-                format!("{partition} {error}")
-            });
-            format!("{}-{partitions}", topic.name)
-        }),
-        Response::FetchedOffsets(topics) => join(topics, |topic| {
-            let partition = |p: &FetchedOffset| match p.error {
-                ErrorCode::None => format!(
-                    "{}={} {:?} epoch {}",
-                    p.partition, p.offset, p.metadata, p.leader_epoch
-                ),
-                error => format!("{} {error}", p.partition),
-            };
-            format!("{}-{}", topic.name, join(&topic.partitions, partition))
-        }),
+
+        Response::Offsets(topics) => join(topics, topic_errors),
+        Response::FetchedOffsets(topics) => join(topics, fetched_topic),
+
+        Response::ResolveRegexes(resolutions) => format!("{} resolutions", resolutions.len()),
         Response::ConsumerHeartbeat(Ok(response)) => consumer::response(response),
         Response::ConsumerHeartbeat(Err(rejected)) => rejection(rejected),
         Response::DescribedConsumerGroups(groups) => join(groups, consumer::described),
@@ -96,12 +63,8 @@ fn joined(joined: &Joined) -> String {
         return format!("{} id={:?}", joined.error, short_id(&joined.member_id));
     }
 
-    let members = join(&joined.members, |m| {
-        format!(
-            "{}{}",
-            short_id(&m.member_id),
-            instance(&m.group_instance_id)
-        )
+    let members = join(&joined.members, |member| {
+        member_name(&member.member_id, &member.group_instance_id)
     });
     let members = if joined.members.is_empty() {
         String::new()
@@ -124,81 +87,144 @@ fn joined(joined: &Joined) -> String {
     )
 }
 
-fn described(group: &DescribedGroup) -> String {
-    let member = |m: &DescribedMember| {
-        let id = short_id(&m.member_id);
-        let assigned = assignment(&m.assignment);
-        format!(
-            "{id}{} {}{} +{}B {assigned}",
-            instance(&m.group_instance_id),
-            m.client_id,
-            m.client_host,
-            m.metadata.len()
-        )
-    };
+fn synced(synced: &Synced) -> String {
+    if synced.error != ErrorCode::None {
+        return synced.error.to_string();
+    }
 
-    format!(
-        "{} {}{} {} {:?}/{:?} [{}]",
-        group.group_id,
-        group.error,
-        group
-            .message
-            .as_ref()
-            .map_or_else(String::new, |text| format!(" {text:?}")),
-        group.state,
-        group.protocol_type,
-        group.protocol_data,
-        join(&group.members, member)
-    )
+    let assignment = assignment(&synced.assignment);
+    let protocol_type = or_none(&synced.protocol_type);
+    let protocol_name = or_none(&synced.protocol_name);
+    format!("synced {assignment} {protocol_type}/{protocol_name}")
 }
 
+fn left_member(member: &LeftMember) -> String {
+    let name = member_name(&member.member_id, &member.group_instance_id);
+    format!("{name} {}", member.error)
+}
+
+/// Sorts the groups, because the coordinator lists them in no particular order.
+fn listed_groups(groups: &[ListedGroup]) -> String {
+    let mut lines = Vec::new();
+    for group in groups {
+        let ListedGroup {
+            group_id,
+            protocol_type,
+            state,
+            group_type,
+        } = group;
+        lines.push(format!("{group_id} {protocol_type:?} {state} {group_type}"));
+    }
+
+    lines.sort();
+    lines.join(", ")
+}
+
+fn topic_errors(topic: &TopicErrors) -> String {
+    let partitions = join(&topic.partitions, |(partition, error)| {
+        format!("{partition} {error}")
+    });
+    format!("{}-{partitions}", topic.name)
+}
+
+fn fetched_topic(topic: &FetchedTopic) -> String {
+    format!("{}-{}", topic.name, join(&topic.partitions, fetched_offset))
+}
+
+fn fetched_offset(fetched: &FetchedOffset) -> String {
+    let FetchedOffset {
+        partition,
+        offset,
+        leader_epoch,
+        metadata,
+        error,
+    } = fetched;
+    if *error == ErrorCode::None {
+        format!("{partition}={offset} {metadata:?} epoch {leader_epoch}")
+    } else {
+        format!("{partition} {error}")
+    }
+}
+
+fn described(group: &DescribedGroup) -> String {
+    let DescribedGroup {
+        group_id,
+        error,
+        state,
+        ..
+    } = group;
+    let message = match &group.message {
+        Some(text) => format!(" {text:?}"),
+        None => String::new(),
+    };
+    let protocol = format!("{:?}/{:?}", group.protocol_type, group.protocol_data);
+    let members = join(&group.members, described_member);
+
+    format!("{group_id} {error}{message} {state} {protocol} [{members}]")
+}
+
+/// Shows only the size of the member's metadata: `+13B` means 13 bytes.
+fn described_member(member: &DescribedMember) -> String {
+    let name = member_name(&member.member_id, &member.group_instance_id);
+    let client = format!("{}{}", member.client_id, member.client_host);
+    let metadata_bytes = member.metadata.len();
+    let assignment = assignment(&member.assignment);
+
+    format!("{name} {client} +{metadata_bytes}B {assignment}")
+}
+
+/// Formats a record of any type. The records of other group types go to `consumer::record`.
 pub fn record(record: &Record) -> String {
     match record {
+        Record::GroupMetadata(key, Some(value)) => group_record(key, value),
         Record::GroupMetadata(key, None) => format!("- group {}", key.group),
-        Record::GroupMetadata(key, Some(value)) => format!(
-            "+ group {} = gen {} {:?}/{} leader {} at {} [{}]",
-            key.group,
-            value.generation,
-            value.protocol_type,
-            or_none(&value.protocol),
-            leader(&value.leader),
-            value.current_state_timestamp,
-            join(&value.members, |member| format!(
-                "{}{} {}",
-                short_id(&member.member_id),
-                instance(&member.group_instance_id),
-                assignment(&member.assignment)
-            ))
-        ),
-        Record::OffsetCommit(key, None) => {
-            format!("- offset {} {}-{}", key.group, key.topic, key.partition)
-        }
-        Record::OffsetCommit(key, Some(value)) => {
-            let expiry = match value.expire_timestamp {
-                -1 => String::new(),
-                at => format!(" expires {at}"),
-            };
-            let topic_id = if value.topic_id.is_nil() {
-                String::new()
-            } else {
-                format!(" topic #{}", value.topic_id.as_u128())
-            };
-
-            format!(
-                "+ offset {} {}-{} = {} epoch {} {:?} at {}{expiry}{topic_id}",
-                key.group,
-                key.topic,
-                key.partition,
-                value.offset,
-                value.leader_epoch,
-                value.metadata,
-                value.commit_timestamp,
-            )
-        }
+        Record::OffsetCommit(key, Some(value)) => offset_record(key, value),
+        Record::OffsetCommit(key, None) => format!("- offset {}", offset_key(key)),
         other => consumer::record(other),
     }
 }
 
+fn group_record(key: &GroupKey, value: &GroupMetadataValue) -> String {
+    let group = &key.group;
+    let generation = value.generation;
+    let protocol = format!("{:?}/{}", value.protocol_type, or_none(&value.protocol));
+    let leader = leader(&value.leader);
+    let time_ms = value.current_state_timestamp;
+    let members = join(&value.members, |member| {
+        let name = member_name(&member.member_id, &member.group_instance_id);
+        format!("{name} {}", assignment(&member.assignment))
+    });
+
+    format!(
+        "+ group {group} = gen {generation} {protocol} leader {leader} at {time_ms} [{members}]"
+    )
+}
+
+fn offset_record(key: &OffsetCommitKey, value: &OffsetCommitValue) -> String {
+    const NO_EXPIRE_TIMESTAMP: i64 = -1;
+
+    let mut line = format!(
+        "+ offset {} = {} epoch {} {:?} at {}",
+        offset_key(key),
+        value.offset,
+        value.leader_epoch,
+        value.metadata,
+        value.commit_timestamp,
+    );
+    if value.expire_timestamp != NO_EXPIRE_TIMESTAMP {
+        line += &format!(" expires {}", value.expire_timestamp);
+    }
+    if !value.topic_id.is_nil() {
+        line += &format!(" topic #{}", value.topic_id.as_u128());
+    }
+    line
+}
+
+fn offset_key(key: &OffsetCommitKey) -> String {
+    format!("{} {}-{}", key.group, key.topic, key.partition)
+}
+
+/// Formats the state of a classic group.
 pub fn state(shard: &GroupShard, id: &str) -> String {
     let Some(group) = shard.groups.get(id) else {
         return format!("{id}: no group");
@@ -214,16 +240,18 @@ pub fn state(shard: &GroupShard, id: &str) -> String {
     )
 }
 
+/// Shortens a member id that the coordinator has generated. Other ids remain unchanged.
 pub fn short_id(id: &str) -> String {
-    match id.split_once("-00000000-0000-0000-0000-") {
-        Some((prefix, number)) => {
-            format!("{prefix}#{}", u64::from_str_radix(number, 16).expect("hex"))
-        }
-        // Classic members of consumer groups have ids in another format.
-        None => match ottla_base::ids::uuid_from_string(id) {
-            Some(number) if id.len() == 22 => format!("#{}", number.as_u128()),
-            _ => id.to_owned(),
-        },
+    // A classic group appends a UUID to the client id or the instance id.
+    if let Some((prefix, hex)) = id.split_once("-00000000-0000-0000-0000-") {
+        let number = u64::from_str_radix(hex, 16).expect("hex");
+        return format!("{prefix}#{number}");
+    }
+
+    // A consumer group gives its classic members a plain UUID.
+    match ottla_base::ids::uuid_from_string(id) {
+        Some(uuid) if id.len() == BASE64_UUID_LENGTH => format!("#{}", uuid.as_u128()),
+        _ => id.to_owned(),
     }
 }
 
@@ -249,6 +277,11 @@ fn assignment(bytes: &[u8]) -> String {
         format!("{}:{}", topic.topic, numbers.join(","))
     });
     format!("[{}] v{version}", topics.collect::<Vec<_>>().join(" "))
+}
+
+/// Formats a dynamic member as `a#1`, and a static member as `a#1(instance)`.
+fn member_name(member_id: &str, instance_id: &Option<String>) -> String {
+    format!("{}{}", short_id(member_id), instance(instance_id))
 }
 
 fn instance(instance_id: &Option<String>) -> String {

@@ -1,4 +1,14 @@
 //! Formats the state of share groups as single lines. Topics are shown by their numeric id.
+//!
+//! The share coordinator stores a *state* for each partition of a group. The output describes its
+//! life cycle with these words:
+//!
+//! - `make`: the response asks the caller to initialize the state.
+//! - `making` and `made`: the state is being initialized, or is initialized.
+//! - `nothing of t`: the topic `t` has no state to delete.
+//!
+//! `epoch 3/2` shows the group epoch and the assignment epoch. `2<3` shows the previous and the
+//! current epoch of a member.
 
 use super::consumer::{numbers, partitions};
 use super::{hash, join};
@@ -36,9 +46,11 @@ pub fn states(response: &ShareStatesResponse) -> String {
             let topic = |(name, errors): &(String, Vec<_>)| format!("{name} {errors:?}");
             format!("{}{}", join(topics, topic), new_states(states))
         }
-        ShareStatesResponse::Deleting(nothing, states) => {
-            let nothing = join(nothing, |topic| format!("nothing of {} ", topic.topic));
-            format!("{nothing}delete [{}]", partitions(states))
+        ShareStatesResponse::Deleting(topics_without_state, states) => {
+            let skipped = join(topics_without_state, |topic| {
+                format!("nothing of {} ", topic.topic)
+            });
+            format!("{skipped}delete [{}]", partitions(states))
         }
     }
 }

@@ -58,82 +58,115 @@ proptest! {
         world.run(&format!("config {replicas}"));
         world.run(&format!("put p pid=50 epoch={first_epoch}"));
 
-        let mut ends: BTreeMap<(i64, i16), bool> = BTreeMap::new();
-        let mut epochs: BTreeMap<i64, i16> = BTreeMap::new();
+        let mut history = History::default();
         for line in steps {
-            for happened in world.run_if_possible(line) {
-                prop_assert!(!happened.contains("UNKNOWN_SERVER_ERROR"), "{line}: {happened}");
-                check_marker(&happened, &mut ends)?;
-                check_epoch(&happened, &mut epochs)?;
+            for output in world.run_if_possible(line) {
+                prop_assert!(!output.contains("UNKNOWN_SERVER_ERROR"), "{line}: {output}");
+                history.check_marker(&output)?;
+                history.check_epoch(&output)?;
             }
         }
 
-        come_to_rest(&mut world);
+        complete_prepared_transactions(&mut world);
         for line in print::state(&world.shard) {
             prop_assert!(!line.contains("Prepare") && !line.contains("writing"), "{line}");
         }
         prop_assert_eq!(world.waiting(), Vec::<&str>::new());
 
-        let before: Vec<String> =
-            print::state(&world.shard).iter().map(|line| written_down(line)).collect();
+        let before_restart = persisted_state(&world);
         world.run("restart");
-        let after: Vec<String> =
-            print::state(&world.shard).iter().map(|line| written_down(line)).collect();
-        prop_assert_eq!(before, after);
+        prop_assert_eq!(before_restart, persisted_state(&world));
     }
 }
 
-/// Returns the state without the last producer epoch, which is kept in memory only.
-fn written_down(line: &str) -> String {
-    let words = line
-        .split_whitespace()
-        .filter(|word| !word.starts_with("last="));
-    words.collect::<Vec<_>>().join(" ")
+/// Returns the printed state of all transactional ids, without the last producer epoch, which is
+/// kept in memory only.
+fn persisted_state(world: &ScriptedCoordinator) -> Vec<String> {
+    let mut lines = Vec::new();
+    for line in print::state(&world.shard) {
+        let words: Vec<&str> = line
+            .split_whitespace()
+            .filter(|word| !word.starts_with("last="))
+            .collect();
+        lines.push(words.join(" "));
+    }
+    lines
 }
 
-/// Lets all partitions succeed until each open transaction has ended.
-fn come_to_rest(world: &mut ScriptedCoordinator) {
+/// Lets all writes and markers succeed until no transaction is prepared.
+fn complete_prepared_transactions(world: &mut ScriptedCoordinator) {
+    // One completion can start the next, so several rounds are needed.
+    const ROUNDS: usize = 4;
+
     world.run("release");
-    for _ in 0..4 {
+    for _ in 0..ROUNDS {
+        // This is the longest delay of a retry, `retry_backoff_ms`.
         world.run("wait 100");
         world.run_if_possible("ids-if-requested");
         world.run_if_possible("markers-of p");
     }
 }
 
-/// Checks that the markers of a producer epoch are either all commits or all aborts.
-fn check_marker(
-    happened: &str,
-    ends: &mut BTreeMap<(i64, i16), bool>,
-) -> Result<(), TestCaseError> {
-    let words: Vec<&str> = happened.split_whitespace().collect();
-    if let ["work:", end @ ("commit" | "abort"), _, "as", who, ..] = words[..] {
+/// What the output of a script has shown so far.
+#[derive(Default)]
+struct History {
+    /// Whether the markers of each producer epoch were commits.
+    is_commit: BTreeMap<ProducerEpoch, bool>,
+    /// The latest epoch in the log, by producer id.
+    latest_epochs: BTreeMap<i64, i16>,
+}
+
+impl History {
+    /// Checks that the markers of a producer epoch are either all commits or all aborts. Markers
+    /// are printed as `work: commit p as 50:1 by 5 tv=2 t-0`.
+    fn check_marker(&mut self, output: &str) -> Result<(), TestCaseError> {
+        let words: Vec<&str> = output.split_whitespace().collect();
+        let ["work:", end @ ("commit" | "abort"), _, "as", producer, ..] = words[..] else {
+            return Ok(());
+        };
+        let producer = ProducerEpoch::parse(producer);
+
+        // Before `transaction.version` 2, several transactions share an epoch, so their outcomes
+        // may differ.
+        if !output.contains("tv=2") {
+            self.is_commit.remove(&producer);
+            return Ok(());
+        }
+
         let is_commit = end == "commit";
-        let before = *ends.entry(parse(who)).or_insert(is_commit);
-        // With `transaction.version` 0, several transactions share an epoch, so the check only
-        // applies to version 2.
-        if happened.contains("tv=2") {
-            prop_assert_eq!(before, is_commit, "{}", happened);
-        } else {
-            ends.remove(&parse(who));
+        let was_commit = *self.is_commit.entry(producer).or_insert(is_commit);
+        prop_assert_eq!(was_commit, is_commit, "{}", output);
+        Ok(())
+    }
+
+    /// Checks that the epoch of a producer id never decreases in the log. Records are printed as
+    /// `+ p = Ongoing 50:1 t-0`.
+    fn check_epoch(&mut self, output: &str) -> Result<(), TestCaseError> {
+        let words: Vec<&str> = output.split_whitespace().collect();
+        let ["+", _, "=", _, producer, ..] = words[..] else {
+            return Ok(());
+        };
+        let ProducerEpoch { id, epoch } = ProducerEpoch::parse(producer);
+
+        let previous = self.latest_epochs.insert(id, epoch);
+        prop_assert!(epoch >= previous.unwrap_or(epoch), "{}", output);
+        Ok(())
+    }
+}
+
+/// A producer id with one of its epochs, printed as `id:epoch`.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ProducerEpoch {
+    id: i64,
+    epoch: i16,
+}
+
+impl ProducerEpoch {
+    fn parse(text: &str) -> Self {
+        let (id, epoch) = text.split_once(':').expect("id:epoch");
+        Self {
+            id: id.parse().expect("id"),
+            epoch: epoch.parse().expect("epoch"),
         }
     }
-    Ok(())
-}
-
-/// Checks that the epoch of a producer id never decreases in the log.
-fn check_epoch(happened: &str, epochs: &mut BTreeMap<i64, i16>) -> Result<(), TestCaseError> {
-    let words: Vec<&str> = happened.split_whitespace().collect();
-    if let ["+", _, "=", _, who, ..] = words[..] {
-        let (id, epoch) = parse(who);
-        let latest = epochs.entry(id).or_insert(epoch);
-        prop_assert!(epoch >= *latest, "{}", happened);
-        *latest = epoch;
-    }
-    Ok(())
-}
-
-fn parse(who: &str) -> (i64, i16) {
-    let (id, epoch) = who.split_once(':').expect("id:epoch");
-    (id.parse().expect("id"), epoch.parse().expect("epoch"))
 }
