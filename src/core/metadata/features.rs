@@ -52,14 +52,18 @@ pub struct SupportedFeature {
 }
 
 impl SupportedFeature {
-    /// Returns the first metadata version whose release supports `level` in production, which is
-    /// the first one with that level or a higher one as its default. Returns `None` if there is
-    /// none, and for level 0, which means that the feature is disabled.
+    /// Returns the first metadata version whose release supports `level` in production, if any.
     pub fn supported_since(&self, level: i16) -> Option<MetadataVersion> {
+        // Level 0 disables the feature, so it requires no particular release.
+        if level < 1 {
+            return None;
+        }
+
+        // A release supports all levels up to its default.
         let (since, _) = self
             .defaults
             .iter()
-            .find(|(_, default)| (1..=*default).contains(&level))?;
+            .find(|(_, default_level)| level <= *default_level)?;
         Some(MetadataVersion(*since))
     }
 
@@ -80,6 +84,7 @@ impl SupportedFeature {
 /// Features of Apache Kafka 4.4, in the order in which it writes the levels. `kraft.version` is
 /// stored in control records.
 pub const SUPPORTED: &[SupportedFeature] = &[
+    // Name, lowest level, highest level, and the default levels by metadata version.
     supported(
         METADATA_VERSION,
         MetadataVersion::MIN.0,

@@ -153,8 +153,18 @@ mod tests {
 
     use ottla_base::Uuid;
 
+    use crate::image::ConfigKind;
     use crate::records::*;
     use crate::{Image, Replay};
+
+    // Levels of `metadata.version`.
+    const IBP_3_9_IV0: i16 = 21;
+    const IBP_4_0_IV0: i16 = 22;
+
+    // Resource types of configs.
+    const UNKNOWN_RESOURCE: i8 = 0;
+    const TOPIC: i8 = 2;
+    const BROKER: i8 = 4;
 
     fn sample() -> Image {
         let mut records = nodes();
@@ -231,8 +241,8 @@ mod tests {
 
     fn settings() -> Vec<Record> {
         vec![
-            config(2, "orders", "retention.ms", Some("5")),
-            config(4, "", "min.insync.replicas", Some("1")),
+            config(TOPIC, "orders", "retention.ms", Some("5")),
+            config(BROKER, "", "min.insync.replicas", Some("1")),
             ClientQuotaRecord {
                 entity: vec![QuotaEntityRecord {
                     entity_type: "user".into(),
@@ -292,43 +302,49 @@ mod tests {
         replay.image().clone()
     }
 
-    #[test]
-    fn a_snapshot_keeps_what_release_3_needs() {
-        let config = |resource_type, name: &str| {
-            Record::from(ConfigRecord {
-                resource_type,
-                resource_name: "t".into(),
-                name: name.into(),
-                value: Some("1".into()),
-            })
+    /// Returns a metadata version, followed by three records that only Apache Kafka 3 writes.
+    fn records_of_release_3(feature_level: i16) -> [Record; 4] {
+        let metadata_version = FeatureLevelRecord {
+            name: "metadata.version".into(),
+            feature_level,
+        };
+        let migration = ZkMigrationStateRecord {
+            zk_migration_state: ZkMigrationStateRecord::IN_PROGRESS,
         };
 
-        for (feature_level, is_release_3) in [(21, true), (22, false)] {
-            let records = [
-                FeatureLevelRecord {
-                    name: "metadata.version".into(),
-                    feature_level,
-                }
-                .into(),
-                ZkMigrationStateRecord {
-                    zk_migration_state: 1,
-                }
-                .into(),
-                config(2, "message.timestamp.difference.max.ms"),
-                config(0, "consumer.session.timeout.ms"),
-            ];
-            let image = replayed(&records);
+        [
+            metadata_version.into(),
+            migration.into(),
+            config(TOPIC, "t", "message.timestamp.difference.max.ms", Some("1")),
+            config(
+                UNKNOWN_RESOURCE,
+                "t",
+                "consumer.session.timeout.ms",
+                Some("1"),
+            ),
+        ]
+    }
 
-            assert_eq!(
-                Vec::from_iter(image.records()),
-                records[..if is_release_3 { 3 } else { 1 }]
-            );
-            assert_eq!(image.check_for_controller().is_err(), is_release_3);
-            let has_group_configs = image
-                .features
-                .has_configs_of(crate::image::ConfigKind::Group);
-            assert_eq!(has_group_configs, !is_release_3);
-        }
+    #[test]
+    fn a_snapshot_keeps_what_release_3_needs() {
+        let records = records_of_release_3(IBP_3_9_IV0);
+        let image = replayed(&records);
+
+        // Only the config of the unknown resource type is dropped.
+        assert_eq!(Vec::from_iter(image.records()), records[..3]);
+        assert!(image.check_for_controller().is_err());
+        assert!(!image.features.has_configs_of(ConfigKind::Group));
+    }
+
+    #[test]
+    fn a_snapshot_of_release_4_omits_the_migration_and_removed_configs() {
+        let records = records_of_release_3(IBP_4_0_IV0);
+        let image = replayed(&records);
+
+        // Only the metadata version remains.
+        assert_eq!(Vec::from_iter(image.records()), records[..1]);
+        assert!(image.check_for_controller().is_ok());
+        assert!(image.features.has_configs_of(ConfigKind::Group));
     }
 
     #[test]
@@ -354,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clone_is_a_moment_that_stays() {
+    fn a_clone_is_not_affected_by_later_records() {
         let before = sample();
         let mut replay = Replay::new(before.clone());
         let removed = RemoveTopicRecord {
@@ -368,7 +384,7 @@ mod tests {
         assert_eq!(
             replay.image().configs.iter().count(),
             1,
-            "a topic takes its configs with it"
+            "the configs of a topic are deleted with it"
         );
         let deleted = replay.take_delta().deleted_topics;
         assert!(deleted.contains_key(&Uuid::from_u128(77)));

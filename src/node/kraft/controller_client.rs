@@ -168,29 +168,39 @@ impl Controllers {
             return Err(ErrorCode::NotController);
         }
 
-        let this = self.clone();
         let (response_sender, response) = oneshot::channel();
-        tokio::spawn(critical("topic creation", async move {
-            let creation = this
-                .requests
-                .create_topics(&topics, client.as_ref(), RESPONSE_WAIT_MAX);
-            let mut creation = std::pin::pin!(creation);
-            if let Ok(results) = timeout(CLIENT_WAIT_MAX, &mut creation).await {
-                // The caller may have stopped waiting.
-                let _ = response_sender.send(results);
-                return;
-            }
+        let creation = self.clone().run_creation(topics, client, response_sender);
+        tokio::spawn(critical("topic creation", creation));
 
-            // Dropping the sender releases the caller with NOT_CONTROLLER.
-            this.overdue_creations.fetch_add(1, Ordering::Relaxed);
-            drop(response_sender);
-
-            // The client repeats its request, and then gets the topics or the error.
-            let _ = creation.await;
-            this.overdue_creations.fetch_sub(1, Ordering::Relaxed);
-        }));
-
+        // The task drops the sender when the response is overdue.
         response.await.unwrap_or(Err(ErrorCode::NotController))
+    }
+
+    /// Task of [`Self::create_topics`]: sends the request, and passes on its result if that arrives
+    /// within [`CLIENT_WAIT_MAX`].
+    async fn run_creation(
+        self: Arc<Self>,
+        topics: Vec<CreateTopic>,
+        client: Option<Client>,
+        response_sender: oneshot::Sender<Result<CreateTopicsResult, ErrorCode>>,
+    ) {
+        let request = self
+            .requests
+            .create_topics(&topics, client.as_ref(), RESPONSE_WAIT_MAX);
+        let mut request = std::pin::pin!(request);
+        if let Ok(results) = timeout(CLIENT_WAIT_MAX, &mut request).await {
+            // The caller may have stopped waiting.
+            let _ = response_sender.send(results);
+            return;
+        }
+
+        // The response is overdue. Release the caller, and let the request finish.
+        self.overdue_creations.fetch_add(1, Ordering::Relaxed);
+        drop(response_sender);
+
+        // The late result is discarded, because the client retries after NOT_CONTROLLER.
+        let _ = request.await;
+        self.overdue_creations.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Waits until this node's metadata contains the topics, up to a time limit.
@@ -208,9 +218,9 @@ impl Controllers {
 }
 
 impl ControllerLink {
-    /// Like [`ControllerHandle::write`], for requests that this node received as a controller.
-    /// Returns NOT_CONTROLLER if the controller is on another node, because closures cannot be sent
-    /// over the network.
+    /// Runs an admin operation on the controller of this process, and returns its response once its
+    /// records are committed and published. Returns NOT_CONTROLLER if the controller is on another
+    /// node, because closures cannot be sent over the network.
     pub async fn write<T: Send + 'static>(
         &self,
         operation: impl FnOnce(&mut Controller, &Image, i64) -> Outcome<T> + Send + 'static,

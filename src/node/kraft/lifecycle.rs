@@ -84,9 +84,9 @@ impl Identity {
     }
 }
 
-/// The state that the last heartbeat was due to report.
+/// The state of this broker when the last heartbeat was due, even if it was skipped or has failed.
 #[derive(Default)]
-struct LastReport {
+struct StateAtHeartbeat {
     /// `None` before the first heartbeat.
     metadata_offset: Option<i64>,
     cordoned_dirs: Vec<Uuid>,
@@ -188,7 +188,7 @@ impl BrokerLifecycle {
     /// session of a busy broker must not expire. Responses can be late because a controller in this
     /// process responds only after the node has applied all earlier metadata changes.
     ///
-    /// Some metadata changes cause an additional heartbeat: see `wait_for_change_to_report`.
+    /// Some metadata changes cause an additional heartbeat: see `has_change_to_report`.
     pub async fn send_heartbeats(
         &self,
         dir_failures: &FailedDirs,
@@ -198,17 +198,17 @@ impl BrokerLifecycle {
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         let mut published = self.controller.published();
-        let mut last_report = LastReport::default();
+        let mut last_state = StateAtHeartbeat::default();
         let mut was_fenced = true;
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
                 () = dir_failures.next() => {}
-                () = self.wait_for_change_to_report(&mut published, &last_report) => {}
+                () = self.wait_for_change_to_report(&mut published, &last_state) => {}
                 () = wait_until_set(&self.is_leaving) => return,
             }
-            last_report.metadata_offset = Some(published.borrow_and_update().offset);
-            last_report.cordoned_dirs = self.cordoned_dirs();
+            last_state.metadata_offset = Some(published.borrow_and_update().offset);
+            last_state.cordoned_dirs = self.cordoned_dirs();
 
             if self.controller.is_metadata_blocked() {
                 // The metadata log waits for disk space or file descriptors. This broker would not
@@ -256,57 +256,49 @@ impl BrokerLifecycle {
     /// in this process and has not responded within the heartbeat interval.
     async fn periodic_heartbeat(&self, request: &Heartbeat) -> Option<HeartbeatResponse> {
         let response = self.heartbeat(request, self.request_timeout());
-        let result = match self.controller.remote_controllers() {
+        let result = if self.controller.remote_controllers().is_some() {
             // The request has its own timeout. A second one here could expire while a new
             // connection is being opened.
-            Some(_) => Ok(response.await),
-            None => timeout(self.heartbeat_interval(), response).await,
+            response.await
+        } else {
+            let Ok(result) = timeout(self.heartbeat_interval(), response).await else {
+                debug!("heartbeat delayed: applying metadata changes");
+                return None;
+            };
+            result
         };
 
-        match result {
-            Ok(Ok(response)) => Some(response),
-            Ok(Err(problem)) => {
-                log_failed_heartbeat(&problem);
-                None
-            }
-            Err(_elapsed) => {
-                debug!("heartbeat delayed: applying metadata changes");
-                None
-            }
-        }
+        result.inspect_err(log_failed_heartbeat).ok()
     }
 
-    /// Resolves when the cordoned log directories have changed, or when this node has applied
-    /// metadata since the last report while another broker is in controlled shutdown. The
-    /// controller lets that broker stop only after the heartbeats of all others have confirmed that
-    /// they know the new leaders of its partitions.
+    /// Resolves when a metadata change requires a heartbeat before the next regular one.
     async fn wait_for_change_to_report(
         &self,
         published: &mut watch::Receiver<Arc<Image>>,
-        last_report: &LastReport,
+        last_state: &StateAtHeartbeat,
     ) {
-        let is_shutting_down = |broker: &Broker| {
-            broker.id != self.identity.broker_id && broker.in_controlled_shutdown && !broker.fenced
-        };
-        let awaits_report = |image: &Arc<Image>| {
-            if self.cordoned_dirs() != last_report.cordoned_dirs {
-                return true;
-            }
-
-            let is_newer = last_report
-                .metadata_offset
-                .is_none_or(|offset| image.offset > offset);
-            is_newer
-                && image
-                    .brokers
-                    .values()
-                    .any(|broker| is_shutting_down(broker))
-        };
-
-        if published.wait_for(awaits_report).await.is_err() {
+        let needs_heartbeat = |image: &Arc<Image>| self.has_change_to_report(image, last_state);
+        if published.wait_for(needs_heartbeat).await.is_err() {
             // The node no longer receives metadata and stops.
             std::future::pending().await
         }
+    }
+
+    fn has_change_to_report(&self, image: &Image, last_state: &StateAtHeartbeat) -> bool {
+        if self.cordoned_dirs() != last_state.cordoned_dirs {
+            return true;
+        }
+
+        // A broker in controlled shutdown may stop only when all other brokers know the new leaders
+        // of its partitions. While one waits for that, each new metadata offset is reported at
+        // once.
+        let has_new_offset = last_state
+            .metadata_offset
+            .is_none_or(|offset| image.offset > offset);
+        let is_waiting_to_stop = |broker: &Arc<Broker>| {
+            broker.id != self.identity.broker_id && broker.in_controlled_shutdown && !broker.fenced
+        };
+        has_new_offset && image.brokers.values().any(is_waiting_to_stop)
     }
 
     fn cordoned_dirs(&self) -> Vec<Uuid> {

@@ -97,12 +97,12 @@ pub(super) enum State {
     ShutdownNow,
 }
 
-/// The changes of partitions that may have waited for a heartbeat.
+/// The events in a heartbeat that may allow waiting partition changes to proceed.
 struct Unblocked {
-    /// Elections and reassignments that have waited for the broker's report.
-    delayed_changes: bool,
-    /// Elections that have avoided the broker while it was suspected.
-    missing_leaders: bool,
+    /// Elections or reassignments may have waited for the broker's report.
+    by_report: bool,
+    /// The broker was suspected until this heartbeat, so elections may have avoided it.
+    by_end_of_suspicion: bool,
 }
 
 /// Rejects a broker epoch that is not the one of the latest registration.
@@ -186,25 +186,28 @@ impl Controller {
         let was_suspected = session.is_suspected;
         session.is_suspected = false;
 
-        let may_end_waits = match &request.report {
-            // A broker that stops or starts sends no report. Keep the previous one, because the
-            // replica limit in it still applies.
-            None if request.want_shut_down || request.want_fence => false,
-            report => self.record_report(image, broker, report.as_ref(), elapsed_ms),
+        // A broker that stops or starts sends no report. Keep the previous one, because the replica
+        // limit in it still applies.
+        let is_starting_or_stopping = request.want_shut_down || request.want_fence;
+        let keeps_previous_report = request.report.is_none() && is_starting_or_stopping;
+        let may_end_waits = if keeps_previous_report {
+            false
+        } else {
+            self.record_report(image, broker, request.report.as_ref(), elapsed_ms)
         };
 
         Unblocked {
-            delayed_changes: may_end_waits,
-            missing_leaders: was_suspected,
+            by_report: may_end_waits,
+            by_end_of_suspicion: was_suspected,
         }
     }
 
     /// Adds the records of the changes that no longer have to wait.
     fn resume_changes(&self, draft: &mut Draft, unblocked: &Unblocked) -> Result<(), Problem> {
-        if unblocked.delayed_changes {
+        if unblocked.by_report {
             draft.extend(self.delayed_changes(&draft.image))?;
         }
-        if unblocked.missing_leaders {
+        if unblocked.by_end_of_suspicion {
             draft.extend(self.elect_missing_leaders(&draft.image))?;
         }
         Ok(())
@@ -475,14 +478,18 @@ impl Controller {
         self.build_changes(image, topics, is_selected, |_| {})
     }
 
-    /// Returns the records that apply `edit` to the selected partitions of `topics`.
-    fn build_changes<'a, Partitions: Iterator<Item = (&'a i32, &'a Arc<Partition>)>>(
+    /// Returns the records that apply `edit` to the selected partitions. `topics` yields each topic
+    /// with those of its partitions that are to be considered.
+    fn build_changes<'a, Partitions>(
         &self,
         image: &Image,
         topics: impl Iterator<Item = (&'a Arc<Topic>, Partitions)>,
         is_selected: impl Fn(&Partition) -> bool,
         edit: impl Fn(&mut PartitionChange<'_>),
-    ) -> Vec<Record> {
+    ) -> Vec<Record>
+    where
+        Partitions: Iterator<Item = (&'a i32, &'a Arc<Partition>)>,
+    {
         let rules = self.rules(image);
         let mut records = Vec::new();
 

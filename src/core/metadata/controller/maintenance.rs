@@ -234,24 +234,32 @@ impl Controller {
             .filter(|(_, value)| value.is_none_or(|value| value.expiry_ms <= now_ms))
             .map(|(id, _)| id)
             .collect();
-        let mut records: Vec<Record> = expired
-            .iter()
-            .map(|id| directive_record(&Directive::Maintenance(*id), None))
-            .collect();
-
-        // All records of a pass are built from the same image, so a partition must not get two of
-        // them. The pass therefore ends with the first step that has records.
-        if records.is_empty() {
-            records = self.move_leaders_away(image);
-        }
-        if records.is_empty() && self.nodes_after_maintenance(image).next().is_some() {
-            records = self.delayed_changes(image);
-        }
-        if records.is_empty() {
-            records = self.return_leaders(image);
-        }
-
+        let records = self.next_maintenance_step(image, &expired);
         Outcome::new(records, expired)
+    }
+
+    /// Returns the records of the first step that has anything to do. A pass takes only one step,
+    /// because all its records are built from the same image, and a partition must not get two.
+    fn next_maintenance_step(&mut self, image: &Image, expired: &[i32]) -> Vec<Record> {
+        if !expired.is_empty() {
+            let delete = |id: &i32| directive_record(&Directive::Maintenance(*id), None);
+            return expired.iter().map(delete).collect();
+        }
+
+        let leader_moves = self.move_leaders_away(image);
+        if !leader_moves.is_empty() {
+            return leader_moves;
+        }
+
+        let has_maintenance_ended = self.nodes_after_maintenance(image).next().is_some();
+        if has_maintenance_ended {
+            let delayed_changes = self.delayed_changes(image);
+            if !delayed_changes.is_empty() {
+                return delayed_changes;
+            }
+        }
+
+        self.return_leaders(image)
     }
 
     /// Returns the nodes whose maintenance has ended, but whose leaders have not returned yet.
@@ -285,20 +293,18 @@ impl Controller {
             .collect();
 
         let lagging = lagging_brokers(image, &running);
-        self.count_waiting_pass(image, &lagging);
+        for id in &lagging {
+            let waiting_passes = self.displaced.entry(*id).or_default();
+            *waiting_passes += 1;
+        }
+
+        // Stop waiting for nodes that are not registered brokers, or that do not catch up.
+        self.displaced.retain(|id, waiting_passes| {
+            image.brokers.contains_key(id) && *waiting_passes < WAITING_PASSES_MAX
+        });
 
         let recovered = running.difference(&lagging).copied();
         self.elect_recovered(image, recovered)
-    }
-
-    /// Counts a waiting pass for each `lagging` broker. Stops waiting for nodes that do not catch
-    /// up, or that are not registered brokers.
-    fn count_waiting_pass(&mut self, image: &Image, lagging: &BTreeSet<i32>) {
-        for id in lagging {
-            *self.displaced.entry(*id).or_default() += 1;
-        }
-        self.displaced
-            .retain(|id, passes| image.brokers.contains_key(id) && *passes < WAITING_PASSES_MAX);
     }
 
     /// Elects each `recovered` broker in up to `RETURNED_PER_PASS_MAX` of the partitions that
@@ -485,6 +491,7 @@ mod tests {
             problem.message
         }
 
+        /// Runs one pass. Returns the nodes whose directive has expired.
         fn pass(&mut self, now_ms: i64) -> Vec<i32> {
             let outcome = self.controller.run_maintenance(&self.image, now_ms);
             self.apply(outcome.records);
@@ -703,7 +710,7 @@ mod tests {
         // A new active controller continues.
         cluster.controller = Controller::new(config(), 2);
         cluster.controller.activate(&cluster.image, 0);
-        assert_eq!(cluster.pass(99), [0; 0]);
+        assert!(cluster.pass(99).is_empty());
         assert_eq!(cluster.pass(100), [1]);
 
         cluster.pass(101);
@@ -831,6 +838,9 @@ mod tests {
         const LEADER: &str = "leader.replication.throttled.rate";
         const FOLLOWER: &str = "follower.replication.throttled.rate";
         let mut cluster = Cluster::new();
+
+        // The balancer has set both rates to 5, and has cordoned the `owned` directories. An
+        // operator has since changed the follower rate to 6, so that rate must stay.
         for (id, cordoned, owned, remaining) in [
             (1, "*", "*", None),
             (2, "/a, /b", "/a", Some("cordoned.log.dirs=/b")),

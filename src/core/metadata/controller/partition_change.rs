@@ -1,8 +1,15 @@
 //! Builds all changes of a partition's replicas, ISR, ELR and leader.
 //!
-//! The order of the steps matters (KIP-455, KIP-841, KIP-966): complete a reassignment if possible,
-//! update the ELR, elect a leader, start a new leader epoch if needed, then write the fields that
-//! differ from the current state.
+//! A caller creates a [`PartitionChange`], edits its target state, and builds the record. Each step
+//! of the build uses the result of the previous ones (KIP-455, KIP-841, KIP-966):
+//!
+//! 1. Complete a reassignment if possible.
+//! 2. Update the ELR.
+//! 3. Elect a leader.
+//! 4. Write the fields that differ from the current state into the record.
+//!
+//! The leader field of the record is `NO_LEADER_CHANGE` by default. Any other value starts a new
+//! leader epoch, even if it names the current leader.
 //!
 //! The eligible leader replicas (ELR) have left the ISR, but have all committed records. If the ISR
 //! and the ELR are both empty, the *last known leader* is the fallback. It is stored as the only
@@ -139,9 +146,15 @@ impl<'a> PartitionChange<'a> {
     /// Elects another in-sync replica if one is a better leader than a broker in maintenance. The
     /// ISR stays the same.
     pub(super) fn replace_leader(&mut self) {
-        let is_better =
-            |id: &i32| self.may_lead(*id) && self.impairment(*id) < Some(Impairment::Maintenance);
-        if self.isr.iter().any(is_better) {
+        let is_better_leader = |id: &i32| {
+            let is_less_impaired = self
+                .impairment(*id)
+                .is_none_or(|impairment| impairment < Impairment::Maintenance);
+            self.may_lead(*id) && is_less_impaired
+        };
+
+        // An election keeps the current leader unless that is marked as leaving.
+        if self.isr.iter().any(is_better_leader) {
             self.leaving = Some(self.partition.leader);
         }
         self.election = Election::Online;
@@ -156,15 +169,23 @@ impl<'a> PartitionChange<'a> {
         };
         let untouched = record.clone();
 
+        // Derive the rest of the target state.
         self.complete_reassignment();
         self.update_elr();
-        self.elect(&mut record);
+        let elected = self.elect();
+        if elected.leader != self.partition.leader {
+            self.install_leader(&elected);
+            record.leader = elected.leader;
+        }
         self.debug_assert_invariants(record.leader);
 
-        self.bump_epoch_if_replica_left(&mut record);
+        // Write the differences. The leader epoch and the last known leader depend on the ISR in
+        // the record, so they come after it.
         self.set_elr(&mut record);
         self.set_isr(&mut record);
-        self.bump_epoch_if_isr_shrank(&mut record);
+        if record.leader == NO_LEADER_CHANGE && self.needs_new_leader_epoch(&record) {
+            record.leader = self.partition.leader;
+        }
         self.set_last_known_leader(&mut record);
         self.set_assignment(&mut record);
         if self.leader_recovery != self.partition.leader_recovery {
@@ -262,19 +283,24 @@ impl<'a> PartitionChange<'a> {
     /// counts the replicas that a reassignment is about to remove. If the reassignment then
     /// completed, too few of the `remaining` replicas might be left when that broker stops.
     fn awaits_maintenance(&self, remaining: &[i32]) -> bool {
-        let count_outside_maintenance = |isr: &[i32]| {
-            isr.iter()
-                .filter(|id| !is_in_maintenance(self.image, **id))
-                .count()
-        };
-        let available_before = count_outside_maintenance(&self.isr);
-        let available_after = count_outside_maintenance(remaining);
+        let available_before = self.count_outside_maintenance(&self.isr);
+        let available_after = self.count_outside_maintenance(remaining);
 
-        // Wait only if the completion itself takes away an available replica. Otherwise waiting
-        // would not help. The minimum is capped, so that a partition with fewer remaining replicas
-        // than `min_isr` does not wait when all of them are available.
+        // Waiting only helps if the completion removes an available replica.
+        if available_after >= available_before {
+            return false;
+        }
+
+        // A partition cannot need more available replicas than it keeps.
         let required = self.min_isr.min(remaining.len());
-        available_after < required && available_after < available_before
+        available_after < required
+    }
+
+    fn count_outside_maintenance(&self, broker_ids: &[i32]) -> usize {
+        broker_ids
+            .iter()
+            .filter(|id| !is_in_maintenance(self.image, **id))
+            .count()
     }
 
     /// Returns the reason to prefer other replicas to the one on this broker.
@@ -291,9 +317,10 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// Returns whether the ELR of this partition is maintained. That is also the case after the
-    /// feature was disabled, while the ISR is still empty: the partition needs its ELR to elect a
-    /// leader again.
+    /// Returns whether this partition has an ELR.
+    ///
+    /// A partition with an empty ISR cannot elect a leader without its ELR. It therefore keeps the
+    /// ELR even if the feature has been disabled.
     fn tracks_elr(&self) -> bool {
         self.image.features.is_elr_enabled() || self.partition.isr.is_empty()
     }
@@ -319,17 +346,19 @@ impl<'a> PartitionChange<'a> {
         self.elr = elr;
     }
 
-    /// Runs the election. A leader from outside the ISR becomes its only member.
-    fn elect(&mut self, record: &mut PartitionChangeRecord) {
+    /// Runs the election. The result is `NO_LEADER` if no replica can lead.
+    fn elect(&self) -> Elected {
         let elected = match self.election {
             Election::Preferred => self.preferred_leader(),
             Election::Online | Election::Unclean => self.any_leader(),
         };
-        let Elected { leader, unclean } = elected.unwrap_or(Elected::clean(NO_LEADER));
-        if leader == self.partition.leader {
-            return;
-        }
-        record.leader = leader;
+        elected.unwrap_or(Elected::clean(NO_LEADER))
+    }
+
+    /// Adjusts the target state to a new leader. A leader from outside the ISR becomes its only
+    /// member.
+    fn install_leader(&mut self, elected: &Elected) {
+        let leader = elected.leader;
 
         if self.elr.contains(&leader) {
             self.isr = vec![leader];
@@ -341,7 +370,7 @@ impl<'a> PartitionChange<'a> {
             }
         }
 
-        if unclean {
+        if elected.unclean {
             self.isr = vec![leader];
             self.elr.clear();
             // The leader stays in this state until it reports the end of its recovery (KIP-704).
@@ -360,7 +389,7 @@ impl<'a> PartitionChange<'a> {
         self.any_leader()
     }
 
-    /// Chooses, in this order: the current leader, an eligible replica, the last known leader, and,
+    /// Chooses, in this order: the current leader, an eligible replica, the fallback leader, and,
     /// in an unclean election, any reachable replica.
     fn any_leader(&self) -> Option<Elected> {
         if self.may_lead(self.partition.leader) {
@@ -370,8 +399,8 @@ impl<'a> PartitionChange<'a> {
             return Some(Elected::clean(eligible));
         }
 
-        if let Some(last_known) = self.last_known_leader() {
-            return Some(Elected::unclean(last_known));
+        if let Some(fallback) = self.fallback_leader() {
+            return Some(Elected::unclean(fallback));
         }
         if self.election == Election::Unclean {
             return self
@@ -387,12 +416,12 @@ impl<'a> PartitionChange<'a> {
         candidates.min_by_key(|id| self.impairment(*id))
     }
 
-    /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly,
-    /// because it has most of the data. If another replica has more, that one is returned instead.
+    /// Returns the replica to elect uncleanly if the ISR and the ELR are empty. This is the last
+    /// known leader, unless another replica has reported a more complete log.
     ///
     /// Returns `None` if there is no such candidate, if it is down, or while the election waits for
     /// the reports of the other replicas.
-    fn last_known_leader(&self) -> Option<i32> {
+    fn fallback_leader(&self) -> Option<i32> {
         let [last_leader] = self.partition.last_known_elr[..] else {
             return None;
         };
@@ -451,32 +480,21 @@ impl<'a> PartitionChange<'a> {
         self.is_alive(id) && self.impairment(id) != Some(Impairment::Suspected)
     }
 
-    /// Starts a new leader epoch if a replica is removed, so that its broker stops leading or
-    /// following.
-    fn bump_epoch_if_replica_left(&self, record: &mut PartitionChangeRecord) {
+    /// Returns whether the change needs a new leader epoch although the leader stays the same.
+    fn needs_new_leader_epoch(&self, record: &PartitionChangeRecord) -> bool {
+        // The new epoch makes the broker of a removed replica stop leading or following.
         let is_removed = |id: &i32| !self.replicas.contains(id);
-        let has_removed_replica = self.partition.replicas.iter().any(is_removed);
-
-        // A record that names a leader starts a new leader epoch, even if the leader is the same.
-        if record.leader == NO_LEADER_CHANGE && has_removed_replica {
-            record.leader = self.partition.leader;
+        if self.partition.replicas.iter().any(is_removed) {
+            return true;
         }
-    }
 
-    /// Before Kafka 3.6, brokers needed a new leader epoch when the ISR shrank (KAFKA-15021).
-    fn bump_epoch_if_isr_shrank(&self, record: &mut PartitionChangeRecord) {
-        let version = self.image.features.metadata_version();
-        if record.leader != NO_LEADER_CHANGE || !version.isr_shrink_bumps_leader_epoch() {
-            return;
-        }
+        // Before Kafka 3.6, brokers needed a new leader epoch when the ISR shrank (KAFKA-15021).
         let Some(new_isr) = &record.isr else {
-            return;
+            return false;
         };
-
-        let has_shrunk = self.partition.isr.iter().any(|id| !new_isr.contains(id));
-        if has_shrunk {
-            record.leader = self.partition.leader;
-        }
+        let version = self.image.features.metadata_version();
+        let has_left_isr = |id: &i32| !new_isr.contains(id);
+        version.isr_shrink_bumps_leader_epoch() && self.partition.isr.iter().any(has_left_isr)
     }
 
     fn set_elr(&self, record: &mut PartitionChangeRecord) {
@@ -497,27 +515,33 @@ impl<'a> PartitionChange<'a> {
     /// Stores the last leader in `last_known_elr` when the ISR becomes empty, and clears that field
     /// when the partition has a leader.
     fn set_last_known_leader(&self, record: &mut PartitionChangeRecord) {
-        let old_leader = self.partition.leader;
-        let stored = self.partition.last_known_elr.as_slice();
+        let last_known_elr = self.partition.last_known_elr.as_slice();
 
-        // A partition that went offline before ELR was enabled has its last leader in the ISR.
-        let last_leader = match self.partition.isr[..] {
-            [only] => only,
-            _ => old_leader,
-        };
         let empties_isr = record.isr.as_ref().is_some_and(Vec::is_empty);
-        if empties_isr && self.replicas.contains(&last_leader) && stored != [last_leader] {
-            record.last_known_elr = Some(vec![last_leader]);
-            return;
+        if empties_isr {
+            let last_leader = self.last_leader_before_change();
+            let is_stored = last_known_elr == [last_leader];
+            if !is_stored && self.replicas.contains(&last_leader) {
+                record.last_known_elr = Some(vec![last_leader]);
+                return;
+            }
         }
 
-        // `record.leader` is a broker id, `NO_LEADER` or `NO_LEADER_CHANGE`, and the last two are
-        // negative. The partition has a leader if the record elects one, or leaves the old one in
-        // place.
-        let keeps_leader = old_leader != NO_LEADER && record.leader != NO_LEADER;
-        let has_leader = record.leader >= 0 || keeps_leader;
-        if has_leader && !stored.is_empty() {
+        let leader_after_change = match record.leader {
+            NO_LEADER_CHANGE => self.partition.leader,
+            leader => leader,
+        };
+        if leader_after_change != NO_LEADER && !last_known_elr.is_empty() {
             record.last_known_elr = Some(Vec::new());
+        }
+    }
+
+    /// Returns the broker that leads the partition, or has led it last. A partition that went
+    /// offline before ELR was enabled has no leader, but still has that broker alone in its ISR.
+    fn last_leader_before_change(&self) -> i32 {
+        match self.partition.isr[..] {
+            [only_member] => only_member,
+            _ => self.partition.leader,
         }
     }
 
@@ -588,6 +612,8 @@ mod tests {
         )
     }
 
+    /// Applies `change` to the partition `before`. Compares the result with `after`, and the number
+    /// of leader epochs that the change has started with `epochs`.
     #[track_caller]
     fn check(
         image: &Image,

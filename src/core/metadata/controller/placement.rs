@@ -1,15 +1,17 @@
 //! Replica placement: round robin over the racks and over the brokers of each rack, from a random
 //! start.
 //!
-//! Brokers that are shutting down or being decommissioned, or whose log directories are all
-//! cordoned, are excluded. Each partition starts one broker later than the previous one, so that
-//! leaders are distributed evenly. Fenced brokers come last in their rack and are never the first
-//! replica.
+//! A placement has three steps:
 //!
-//! A broker is avoided if it has an *impairment*, such as a full disk or an announced stop
-//! (*maintenance*), or if it would exceed its *replica limit*, `ottla.broker.max.replicas`. It gets
-//! replicas only if the replication factor or the racks need it, and is then treated like a fenced
-//! broker.
+//! 1. Exclude the brokers that are shutting down or being decommissioned, or whose log directories
+//!    are all cordoned.
+//! 2. Rank the others. A broker ranks worse if it has an *impairment*, such as a full disk or an
+//!    announced stop (*maintenance*), or if it would exceed its *replica limit*,
+//!    `ottla.broker.max.replicas`. Such a broker is used only if the replication factor or the
+//!    racks need it.
+//! 3. Assign the replicas. Only the unfenced brokers with the best rank lead, and the others come
+//!    last in their rack. Each partition starts one broker later than the previous one, so that
+//!    leaders are distributed evenly.
 //!
 //! The order is shuffled again after as many partitions as there are unfenced brokers. With a fixed
 //! order, all partitions of a leader would have the same followers, and with several racks only
@@ -29,6 +31,10 @@ use crate::image::{Broker, ConfigResource, Image};
 /// drained. The broker id follows.
 const DRAIN_DIRECTIVE_PREFIX: &str = "ottla.balancer.drain.";
 
+/// Severity with which a fenced broker is ranked against impaired brokers. A fenced broker may
+/// never return, so it is a worse choice than a broker in maintenance.
+const FENCED_SEVERITY: Impairment = Impairment::DiskFull;
+
 /// Returns the log directory recorded for a new replica until the broker reports the actual one.
 pub fn directory_for(image: &Image, broker_id: i32) -> Uuid {
     match image.brokers.get(&broker_id) {
@@ -43,6 +49,12 @@ struct Rank {
     /// Whether the broker would exceed its replica limit. This outweighs any impairment.
     exceeds_limit: bool,
     impairment: Option<Impairment>,
+}
+
+/// A broker that can receive new replicas.
+struct Candidate<'a> {
+    broker: &'a Broker,
+    rank: Rank,
 }
 
 impl Controller {
@@ -62,11 +74,12 @@ impl Controller {
         // so the loop ends.
         let mut at_limit = BTreeSet::new();
         loop {
-            let rank = |id| Rank {
+            let rank_of = |id| Rank {
                 exceeds_limit: at_limit.contains(&id),
                 impairment: states.impairment(image, id, None),
             };
-            let placed = place(image, count, replication_factor, rank, &mut self.random)?;
+            let placed =
+                place_by_rank(image, count, replication_factor, rank_of, &mut self.random)?;
 
             let avoided_count = at_limit.len();
             for exceeded in self.exceeded_limits(image, &placed) {
@@ -79,12 +92,12 @@ impl Controller {
     }
 }
 
-/// Places `count` partitions on the best brokers by `rank` that suffice for the replication factor.
-fn place(
+/// Places `count` partitions on the best brokers that suffice for the replication factor.
+fn place_by_rank(
     image: &Image,
     count: usize,
     replication_factor: usize,
-    rank: impl Fn(i32) -> Rank,
+    rank_of: impl Fn(i32) -> Rank,
     random: &mut Random,
 ) -> Result<Vec<Vec<i32>>, Problem> {
     let (draining, usable) = split_draining(image);
@@ -105,21 +118,24 @@ fn place(
     }
 
     // Only the unfenced brokers with the best rank lead the new partitions.
-    let mut usable = ranked(usable, rank);
-    let unfenced = usable.iter().filter(|(_, broker)| !broker.fenced);
-    let Some(leader_rank) = unfenced.map(|(rank, _)| *rank).min() else {
+    let mut candidates = rank_brokers(&usable, rank_of);
+    let best_unfenced_rank = candidates
+        .iter()
+        .filter(|candidate| !candidate.broker.fenced)
+        .map(|candidate| candidate.rank)
+        .min();
+    let Some(leader_rank) = best_unfenced_rank else {
         return Err(refuse(format!(
             "Unable to replicate the partition {replication_factor} time(s): All brokers are \
              currently fenced or in controlled shutdown."
         )));
     };
 
-    // Drop the brokers that are worse than necessary. Fenced brokers with a better rank may suffice
-    // for the replication factor, but cannot lead, so the leaders' rank is always kept.
-    let worst_rank = worst_needed(&usable, replication_factor).max(leader_rank);
-    usable.retain(|(rank, _)| *rank <= worst_rank);
+    // Keep the brokers that can lead, and those that are needed as followers.
+    let follower_rank = worst_needed_rank(&candidates, replication_factor);
+    candidates.retain(|candidate| candidate.rank <= leader_rank || candidate.rank <= follower_rank);
 
-    let placer = Placer::new(&usable, leader_rank);
+    let placer = Placer::new(&candidates, leader_rank);
     Ok(placer.assign(count, replication_factor, random))
 }
 
@@ -147,43 +163,59 @@ fn accepts_replicas(broker: &Broker) -> bool {
 }
 
 /// Returns each broker with its rank.
-///
-/// If any broker has a worse rank than the default, fenced brokers are ranked down too, to the
-/// level of a full disk. A fenced broker may never return. With the best rank, it would get the
-/// replicas that a broker in maintenance does not get, although that broker is the better choice.
-fn ranked(brokers: Vec<&Arc<Broker>>, rank: impl Fn(i32) -> Rank) -> Vec<(Rank, &Arc<Broker>)> {
-    let mut ranked: Vec<_> = brokers
-        .into_iter()
-        .map(|broker| (rank(broker.id), broker))
-        .collect();
+fn rank_brokers<'a>(
+    brokers: &[&'a Arc<Broker>],
+    rank_of: impl Fn(i32) -> Rank,
+) -> Vec<Candidate<'a>> {
+    let mut candidates = Vec::with_capacity(brokers.len());
+    for &broker in brokers {
+        candidates.push(Candidate {
+            broker: broker.as_ref(),
+            rank: rank_of(broker.id),
+        });
+    }
 
-    let avoids_any = ranked.iter().any(|(rank, _)| *rank != Rank::default());
-    if avoids_any {
-        for (rank, _) in ranked.iter_mut().filter(|(_, broker)| broker.fenced) {
-            rank.impairment.get_or_insert(Impairment::DiskFull);
+    // If no broker has to be avoided, fenced brokers get their share of the followers.
+    let all_have_best_rank = candidates
+        .iter()
+        .all(|candidate| candidate.rank == Rank::default());
+    if all_have_best_rank {
+        return candidates;
+    }
+
+    // Otherwise, a fenced broker must not be preferred to a running one with a minor impairment.
+    for candidate in &mut candidates {
+        if candidate.broker.fenced && candidate.rank.impairment.is_none() {
+            candidate.rank.impairment = Some(FENCED_SEVERITY);
         }
     }
-    ranked
+    candidates
 }
 
 /// Returns the worst rank that the placement has to accept.
-///
-/// The brokers up to that rank must be enough for the replication factor. They must also cover as
-/// many racks as a partition would span if no broker were avoided.
-fn worst_needed(brokers: &[(Rank, &Arc<Broker>)], replication_factor: usize) -> Rank {
-    let mut best_of_rack = BTreeMap::new();
-    for (rank, broker) in brokers {
-        let best = best_of_rack.entry(&broker.rack).or_insert(*rank);
-        *best = (*best).min(*rank);
-    }
+fn worst_needed_rank(candidates: &[Candidate<'_>], replication_factor: usize) -> Rank {
+    // Each replica of a partition needs its own broker.
+    let broker_ranks = candidates.iter().map(|candidate| candidate.rank).collect();
+    let needed_for_brokers = worst_of_best(broker_ranks, replication_factor);
 
-    let worst_chosen = |mut ranks: Vec<Rank>| {
-        ranks.sort_unstable();
-        ranks.into_iter().take(replication_factor).max()
-    };
-    let for_factor = worst_chosen(brokers.iter().map(|(rank, _)| *rank).collect());
-    let for_racks = worst_chosen(best_of_rack.into_values().collect());
-    for_factor.max(for_racks).unwrap_or_default()
+    // Each replica also gets its own rack while there are enough racks. A rack is as suitable as
+    // its best broker.
+    let mut rack_ranks = BTreeMap::new();
+    for candidate in candidates {
+        let rack = candidate.broker.rack.as_deref();
+        let rack_rank = rack_ranks.entry(rack).or_insert(candidate.rank);
+        *rack_rank = candidate.rank.min(*rack_rank);
+    }
+    let needed_for_racks = worst_of_best(rack_ranks.into_values().collect(), replication_factor);
+
+    needed_for_brokers.max(needed_for_racks)
+}
+
+/// Selects the `count` best ranks, and returns the worst of them.
+fn worst_of_best(mut ranks: Vec<Rank>, count: usize) -> Rank {
+    ranks.sort_unstable();
+    ranks.truncate(count);
+    ranks.last().copied().unwrap_or_default()
 }
 
 /// Round robin over the racks. Brokers without a rack count as one rack.
@@ -196,9 +228,9 @@ struct Placer {
 impl Placer {
     /// Groups the brokers by rack. Those that are fenced or rank worse than `leader_rank` get only
     /// followers.
-    fn new(brokers: &[(Rank, &Arc<Broker>)], leader_rank: Rank) -> Self {
+    fn new(candidates: &[Candidate<'_>], leader_rank: Rank) -> Self {
         let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
-        for (rank, broker) in brokers {
+        for Candidate { broker, rank } in candidates {
             let rack = racks.entry(broker.rack.as_deref()).or_default();
             if broker.fenced || *rank > leader_rank {
                 rack.followers_only.push(broker.id);
@@ -259,7 +291,7 @@ impl Placer {
         while replicas.len() < replication_factor {
             if let Some(rack) = self.racks.get(index)
                 && let Some(taken) = taken_by_rack.get_mut(index)
-                && let Some(id) = rack.nth(*taken)
+                && let Some(id) = rack.broker_at(*taken)
             {
                 replicas.push(id);
                 *taken += 1;
@@ -291,7 +323,8 @@ impl Placer {
         replicas
     }
 
-    /// Returns the next rack with a broker that can lead. `place` has checked that there is one.
+    /// Returns the next rack with a broker that can lead. `place_by_rank` has checked that there is
+    /// one.
     fn next_leader_rack(&self) -> usize {
         let has_leader = |index: &usize| {
             let rack = self.racks.get(*index);
@@ -316,18 +349,23 @@ struct Rack {
 }
 
 impl Rack {
-    /// Returns the broker for the `n`-th replica of a partition in this rack, if there are that
-    /// many.
-    fn nth(&self, n: usize) -> Option<i32> {
-        let (brokers, n) = match n.checked_sub(self.leaders.len()) {
-            None => (&self.leaders, n),
-            Some(n) => (&self.followers_only, n),
-        };
-        if n >= brokers.len() {
+    /// Returns the broker at a position in the rack's current order: first `leaders`, then
+    /// `followers_only`, each rotated by `start`. Returns `None` if the rack has no more brokers.
+    fn broker_at(&self, position: usize) -> Option<i32> {
+        if position < self.leaders.len() {
+            self.rotated_get(&self.leaders, position)
+        } else {
+            self.rotated_get(&self.followers_only, position - self.leaders.len())
+        }
+    }
+
+    fn rotated_get(&self, brokers: &[i32], position: usize) -> Option<i32> {
+        if position >= brokers.len() {
             return None;
         }
-
-        brokers.get((self.start + n) % brokers.len()).copied()
+        brokers
+            .get((self.start + position) % brokers.len())
+            .copied()
     }
 }
 
@@ -344,7 +382,7 @@ mod tests {
         factor: usize,
         random: &mut Random,
     ) -> Result<Vec<Vec<i32>>, Problem> {
-        super::place(image, count, factor, |_| Rank::default(), random)
+        place_by_rank(image, count, factor, |_| Rank::default(), random)
     }
 
     fn placed(image: &Image, count: usize, factor: usize) -> Vec<Vec<i32>> {
@@ -401,7 +439,7 @@ mod tests {
             exceeds_limit: false,
             impairment: (id == 4).then_some(Impairment::DiskFull),
         };
-        let placed = |factor| super::place(&image, 12, factor, rank, &mut Random::new(7)).unwrap();
+        let placed = |factor| place_by_rank(&image, 12, factor, rank, &mut Random::new(7)).unwrap();
 
         assert!(!placed(2).concat().contains(&4));
         assert!(placed(3).iter().all(|replicas| replicas[1..].contains(&4)));

@@ -51,7 +51,7 @@ record_schema! {
         /// which it ends, if that is known.
         epochs: Vec<ReportedEpoch>;
         /// Whether the replica was eligible until its broker crashed, and appears to have lost
-        /// nothing. If it is the last leader, the election does not wait for the other replicas.
+        /// nothing. A last known leader with this flag is elected without waiting for reports.
         appears_intact: bool, tag 0;
     }
 
@@ -99,34 +99,36 @@ impl ReportedLog {
     /// A later epoch alone proves nothing: its records may be uncommitted, and may replace records
     /// that were committed afterwards.
     fn extends(&self, other: &Self) -> bool {
-        self.end_offset > other.end_offset && self.continues(other)
+        self.end_offset > other.end_offset && !self.may_have_diverged_from(other)
     }
 
-    /// Returns whether this log has not diverged from `other` before the end of `other`.
-    fn continues(&self, other: &Self) -> bool {
-        let other_end = other.end_offset;
-
-        // The other log is empty, so only the epoch in which it ends can be compared. If this log
-        // ends in an earlier epoch, it has diverged before the other log's end.
-        if other.start_offset >= other_end {
-            let other_epoch = other.epochs.last().map(|entry| entry.epoch);
-            return self.last_epoch() >= other_epoch;
+    /// Returns whether this log may differ from a shorter log before the end of that log.
+    fn may_have_diverged_from(&self, shorter: &Self) -> bool {
+        // An empty log has no record to compare, only the epoch in which it ends, if that is known.
+        let is_shorter_empty = shorter.start_offset >= shorter.end_offset;
+        if is_shorter_empty {
+            let end = shorter.epochs.last();
+            return end.is_some_and(|entry| !self.has_reached_epoch(entry.epoch));
         }
 
-        // Without the epoch of the other log's last record, a divergence cannot be ruled out.
-        let Some(other_epoch) = other.last_epoch() else {
-            return false;
+        // Without the epoch of the last record, a divergence cannot be ruled out.
+        let Some(shorter_epoch) = shorter.last_epoch() else {
+            return true;
         };
 
-        // This log starts after the other log ends, so they have no offset in common to compare. If
-        // this log ends in an earlier epoch although it is longer, it has missed an unclean
-        // election of the other replica, and has diverged.
-        if self.start_offset >= other_end {
-            return self.last_epoch() >= Some(other_epoch);
+        // If both logs contain the offset of that record, its epochs must match.
+        if self.start_offset < shorter.end_offset {
+            return self.epoch_before(shorter.end_offset) != Some(shorter_epoch);
         }
 
-        // Both logs contain the offset of the other log's last record, so compare its epoch.
-        self.epoch_before(other_end) == Some(other_epoch)
+        // The logs have no offset in common. If this log ends in an earlier epoch although it is
+        // longer, it has missed an unclean election of the other replica.
+        !self.has_reached_epoch(shorter_epoch)
+    }
+
+    /// Returns whether the last record is known to have this leader epoch or a later one.
+    fn has_reached_epoch(&self, epoch: i32) -> bool {
+        self.last_epoch().is_some_and(|last| last >= epoch)
     }
 
     /// Returns the leader epoch of the last record.
@@ -202,8 +204,8 @@ impl BrokerReport {
         }
     }
 
-    /// Returns whether the report may delay an election or a reassignment.
-    fn may_delay(&self) -> bool {
+    /// Returns whether the report can start or end the wait of an election or a reassignment.
+    fn affects_waits(&self) -> bool {
         self.is_pending || !self.logs.is_empty() || !self.damaged.is_empty()
     }
 }
@@ -262,11 +264,11 @@ impl ReplicaReports {
             return LogState::Awaited;
         }
 
-        // An active broker without an entry sends no reports, and one whose replica cannot lead has
-        // lost the log directory. Waiting would not help in either case.
+        // An active broker without an entry sends no reports.
         let Some(report) = self.by_broker.get(&broker_id) else {
             return LogState::Unavailable;
         };
+        // The broker is active, so a replica that cannot lead has lost its log directory.
         if !(partition.is_alive)(broker_id) {
             return LogState::Unavailable;
         }
@@ -321,18 +323,22 @@ impl ReplicaReports {
 
 /// Returns the replica with the most complete of the reported logs that extend `base`.
 fn longest_extension(base: &ReportedLog, replicas: &[(i32, LogState<'_>)]) -> Option<i32> {
-    let reported = replicas.iter().filter_map(|(id, state)| match state {
-        LogState::Reported(received) => Some((*id, &received.log)),
-        LogState::Awaited | LogState::Unavailable => None,
-    });
+    let completeness = |log: &ReportedLog| (log.last_epoch(), log.end_offset);
 
-    // Of equal logs, `max_by_key` returns the last one. In reverse order, that is the most
-    // preferred replica.
-    reported
-        .rev()
-        .filter(|(_, log)| log.extends(base))
-        .max_by_key(|(_, log)| (log.last_epoch(), log.end_offset))
-        .map(|(id, _)| id)
+    let mut best: Option<(i32, &ReportedLog)> = None;
+    for (id, state) in replicas {
+        let LogState::Reported(received) = state else {
+            continue;
+        };
+        let log = &received.log;
+
+        // Of equal logs, the first is kept, because it belongs to the more preferred replica.
+        let is_better = best.is_none_or(|(_, best_log)| completeness(log) > completeness(best_log));
+        if log.extends(base) && is_better {
+            best = Some((*id, log));
+        }
+    }
+    best.map(|(id, _)| id)
 }
 
 /// A partition whose ISR and ELR are empty, and whose last known leader can be elected.
@@ -363,7 +369,7 @@ impl Controller {
         let previous = reports.remove(&broker.id).unwrap_or_default();
         // The broker sends no reports, so the partitions that have waited for one can proceed.
         let Some(report) = report else {
-            return previous.may_delay();
+            return previous.affects_waits();
         };
 
         // The wait counts down only while this replica could be elected, and otherwise starts
@@ -377,11 +383,11 @@ impl Controller {
         };
         let current = BrokerReport::new(report, remaining_wait_ms);
 
-        // The old report may have blocked a partition, and the new one may be the awaited one, or
-        // have reached its timeout.
-        let may_delay = previous.may_delay() || current.may_delay();
+        // A wait can end because the old report no longer blocks a partition, or because the new
+        // one contains an awaited log or has reached its timeout.
+        let may_end_wait = previous.affects_waits() || current.affects_waits();
         reports.insert(broker.id, current);
-        may_delay
+        may_end_wait
     }
 
     /// Runs the elections and completes the reassignments that no longer wait for a report or for

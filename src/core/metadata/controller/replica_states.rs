@@ -163,6 +163,18 @@ mod tests {
         image: Image,
     }
 
+    /// The brokers that a placement uses as leaders, and as any replica.
+    struct UsedBrokers {
+        leaders: Vec<i32>,
+        replicas: Vec<i32>,
+    }
+
+    fn sorted_unique(mut ids: Vec<i32>) -> Vec<i32> {
+        ids.sort_unstable();
+        ids.dedup();
+        ids
+    }
+
     fn dirs(broker_id: i32) -> Vec<Uuid> {
         let first = 1000 * u128::from(broker_id.unsigned_abs());
         vec![Uuid::from_u128(first), Uuid::from_u128(first + 1)]
@@ -180,7 +192,7 @@ mod tests {
             cluster
         }
 
-        fn done<T>(&mut self, outcome: Outcome<T>) -> T {
+        fn commit<T>(&mut self, outcome: Outcome<T>) -> T {
             for record in outcome.records {
                 let offset = self.image.offset + 1;
                 self.image
@@ -207,12 +219,12 @@ mod tests {
             };
 
             let outcome = self.controller.register_broker(&self.image, &request, 0);
-            self.done(outcome.unwrap());
+            self.commit(outcome.unwrap());
         }
 
         fn unregister(&mut self, id: i32) -> Result<(), ErrorCode> {
             let outcome = self.controller.unregister_broker(&self.image, id, 0);
-            self.done(outcome.map_err(|problem| problem.code)?);
+            self.commit(outcome.map_err(|problem| problem.code)?);
             Ok(())
         }
 
@@ -224,7 +236,7 @@ mod tests {
                 ..heartbeat
             };
             let outcome = self.controller.heartbeat(&self.image, &heartbeat, 0);
-            self.done(outcome.unwrap());
+            self.commit(outcome.unwrap());
         }
 
         fn report(&mut self, broker_id: i32, report: ReplicaReport) {
@@ -265,7 +277,11 @@ mod tests {
             self.heartbeat(id, heartbeat);
         }
 
-        fn mark(&mut self, directive: &Directive, value: Option<&str>) -> Result<(), Problem> {
+        fn set_directive(
+            &mut self,
+            directive: &Directive,
+            value: Option<&str>,
+        ) -> Result<(), Problem> {
             let change = Change {
                 key: directive.to_string(),
                 op: if value.is_some() { Op::Set } else { Op::Delete },
@@ -279,19 +295,19 @@ mod tests {
             let outcome =
                 self.controller
                     .incremental_alter_configs(&self.image, &resources, &options);
-            self.done(outcome).remove(0).1
+            self.commit(outcome).remove(0).1
         }
 
-        fn lock(&mut self, id: i32) -> Result<(), String> {
-            let locked = self.mark(&Directive::Maintenance(id), Some("100"));
-            locked.map_err(|problem| problem.message)
+        fn begin_maintenance(&mut self, id: i32) -> Result<(), String> {
+            let result = self.set_directive(&Directive::Maintenance(id), Some("100"));
+            result.map_err(|problem| problem.message)
         }
 
         fn try_create(&mut self, topic: CreateTopic) -> Result<(), ErrorCode> {
             let outcome =
                 self.controller
                     .create_topics(&self.image, &[topic], false, &mut unlimited);
-            let (_, result) = self.done(outcome).remove(0);
+            let (_, result) = self.commit(outcome).remove(0);
             result.map(drop).map_err(|problem| problem.code)
         }
 
@@ -304,15 +320,13 @@ mod tests {
             self.try_create(assigned).unwrap();
         }
 
-        /// Returns the brokers that new partitions would use as leaders, and as any replica.
-        fn placed(&mut self, factor: usize) -> [Vec<i32>; 2] {
+        /// Returns the brokers that new partitions would use.
+        fn placed(&mut self, factor: usize) -> UsedBrokers {
             let placed = self.controller.place(&self.image, 24, factor).unwrap();
-            let leaders = placed.iter().map(|replicas| replicas[0]).collect();
-            [leaders, placed.concat()].map(|mut ids| {
-                ids.sort_unstable();
-                ids.dedup();
-                ids
-            })
+            UsedBrokers {
+                leaders: sorted_unique(placed.iter().map(|replicas| replicas[0]).collect()),
+                replicas: sorted_unique(placed.concat()),
+            }
         }
 
         fn partition(&self, name: &str) -> &Partition {
@@ -328,7 +342,7 @@ mod tests {
             let outcome = self
                 .controller
                 .alter_reassignments(&self.image, &[request], true);
-            self.done(outcome).remove(0).1.unwrap();
+            self.commit(outcome).remove(0).1.unwrap();
         }
 
         fn set_isr(&mut self, name: &str, isr: &[i32]) {
@@ -350,7 +364,7 @@ mod tests {
             let outcome =
                 self.controller
                     .alter_partition(&self.image, leader.id, leader.epoch, &[change]);
-            self.done(outcome.unwrap());
+            self.commit(outcome.unwrap());
         }
     }
 
@@ -371,7 +385,7 @@ mod tests {
             cluster
                 .controller
                 .elect_leaders(&cluster.image, ElectionKind::Preferred, None);
-        let refusal = cluster.done(requested).remove(0).1.unwrap_err();
+        let refusal = cluster.commit(requested).remove(0).1.unwrap_err();
         assert_eq!(refusal.code, ErrorCode::PreferredLeaderNotAvailable);
 
         cluster.stop(1);
@@ -386,30 +400,35 @@ mod tests {
         let mut cluster = Cluster::new();
         impair(&mut cluster);
 
-        assert_eq!(cluster.placed(3), [vec![1, 3, 4], vec![1, 3, 4]]);
-        assert_eq!(cluster.placed(4), [vec![1, 3, 4], vec![1, 2, 3, 4]]);
+        let avoidable = cluster.placed(3);
+        assert_eq!(avoidable.leaders, [1, 3, 4]);
+        assert_eq!(avoidable.replicas, [1, 3, 4]);
+
+        let unavoidable = cluster.placed(4);
+        assert_eq!(unavoidable.leaders, [1, 3, 4]);
+        assert_eq!(unavoidable.replicas, [1, 2, 3, 4]);
 
         cluster.create("assigned", &[2, 3]);
         assert_eq!(cluster.partition("assigned").leader, 3);
     }
 
-    /// Checks that the replica on broker 2 cannot replace that on broker 1 after `impair`, neither
-    /// for a lock nor after a hint.
+    /// Checks that the replica on broker 2 cannot replace that on broker 1 after `impair`: broker 1
+    /// cannot begin a maintenance, and it stays in the ISR when it is suspected.
     fn check_fault(impair: impl Fn(&mut Cluster), reason: &str) {
         let mut cluster = Cluster::new();
         cluster.create("t", &[1, 2]);
         impair(&mut cluster);
 
-        let refusal = cluster.lock(1).unwrap_err();
+        let refusal = cluster.begin_maintenance(1).unwrap_err();
         assert!(
             refusal.ends_with(&format!("t-0; broker 2 {reason}")),
             "{refusal}"
         );
-        cluster.lock(2).unwrap();
+        cluster.begin_maintenance(2).unwrap();
 
         let epoch = cluster.image.brokers[&1].epoch;
-        let hint = cluster.controller.suspect_broker(&cluster.image, 1, epoch);
-        cluster.done(hint.unwrap());
+        let outcome = cluster.controller.suspect_broker(&cluster.image, 1, epoch);
+        cluster.commit(outcome.unwrap());
         assert_eq!(cluster.partition("t").isr, [1, 2]);
     }
 
@@ -436,14 +455,14 @@ mod tests {
             epoch,
             &[(id, dirs(2)[0])],
         );
-        cluster.done(assigned.unwrap());
+        cluster.commit(assigned.unwrap());
 
         cluster.report_full(2, vec![dirs(2)[0]]);
-        assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
-        cluster.lock(1).unwrap_err();
+        assert_eq!(cluster.placed(1).leaders, [1, 2, 3, 4]);
+        cluster.begin_maintenance(1).unwrap_err();
 
         cluster.report_full(2, vec![dirs(2)[1]]);
-        cluster.lock(1).unwrap();
+        cluster.begin_maintenance(1).unwrap();
     }
 
     #[test]
@@ -471,17 +490,21 @@ mod tests {
     fn a_repaired_replica_counts_again() {
         let mut cluster = Cluster::new();
         cluster.create("t", &[1, 2]);
-        cluster.lock(1).unwrap();
-        cluster.mark(&Directive::Maintenance(1), None).unwrap();
+        cluster.begin_maintenance(1).unwrap();
+        cluster
+            .set_directive(&Directive::Maintenance(1), None)
+            .unwrap();
 
+        // The damaged replica neither leads again nor replaces broker 2. New partitions are not
+        // affected.
         cluster.report_damage(1);
-        assert_eq!(cluster.placed(1)[0], [1, 2, 3, 4]);
+        assert_eq!(cluster.placed(1).leaders, [1, 2, 3, 4]);
         let pass = cluster.controller.run_maintenance(&cluster.image, 0);
         assert_eq!(pass.records, []);
-        cluster.lock(2).unwrap_err();
+        cluster.begin_maintenance(2).unwrap_err();
 
         cluster.report(1, ReplicaReport::default());
-        cluster.lock(2).unwrap();
+        cluster.begin_maintenance(2).unwrap();
         assert_eq!(cluster.partition("t").leader, 1);
     }
 
@@ -489,16 +512,22 @@ mod tests {
     fn a_fault_of_all_replicas_does_not_stop_the_cluster() {
         let mut cluster = Cluster::new();
         cluster.create("t", &[1, 2]);
-        (1..=4).for_each(|id| cluster.report_full(id, dirs(id)));
-        assert_eq!(cluster.placed(2)[0], [1, 2, 3, 4]);
-        cluster.lock(1).unwrap();
-        cluster.lock(2).unwrap_err();
 
-        cluster.mark(&Directive::Maintenance(1), None).unwrap();
+        // A replica can replace one with the same fault, so one broker at a time may stop.
+        (1..=4).for_each(|id| cluster.report_full(id, dirs(id)));
+        assert_eq!(cluster.placed(2).leaders, [1, 2, 3, 4]);
+        cluster.begin_maintenance(1).unwrap();
+        cluster.begin_maintenance(2).unwrap_err();
+
+        cluster
+            .set_directive(&Directive::Maintenance(1), None)
+            .unwrap();
+
+        // The damaged replica on broker 1 can only replace a replica that is damaged too.
         cluster.report_damage(1);
-        cluster.lock(2).unwrap_err();
+        cluster.begin_maintenance(2).unwrap_err();
         cluster.report_damage(2);
-        cluster.lock(2).unwrap();
+        cluster.begin_maintenance(2).unwrap();
     }
 
     #[test]
@@ -514,14 +543,18 @@ mod tests {
 
     #[test]
     fn a_broker_in_maintenance_is_avoided() {
-        let impair = |cluster: &mut Cluster| cluster.lock(2).unwrap();
+        let impair = |cluster: &mut Cluster| cluster.begin_maintenance(2).unwrap();
         check_elections(impair);
         check_placement(impair);
 
         let mut cluster = Cluster::new();
         cluster.stop(4);
         impair(&mut cluster);
-        assert_eq!(cluster.placed(3), [vec![1, 3], vec![1, 2, 3]]);
+
+        // The broker in maintenance is still a better choice than the fenced broker 4.
+        let used = cluster.placed(3);
+        assert_eq!(used.leaders, [1, 3]);
+        assert_eq!(used.replicas, [1, 2, 3]);
     }
 
     #[test]
@@ -531,37 +564,44 @@ mod tests {
         cluster.create("pair", &[1, 3]);
         cluster.reassign("single", &[2]);
         cluster.reassign("pair", &[2, 3]);
-        cluster.lock(2).unwrap();
+        cluster.begin_maintenance(2).unwrap();
 
         cluster.set_isr("single", &[1, 2]);
         cluster.set_isr("pair", &[1, 3, 2]);
         assert_eq!(cluster.partition("single").replicas, [2, 1]);
         assert_eq!(cluster.partition("pair").replicas, [2, 3]);
 
-        cluster.mark(&Directive::Maintenance(2), None).unwrap();
+        cluster
+            .set_directive(&Directive::Maintenance(2), None)
+            .unwrap();
         let pass = cluster.controller.run_maintenance(&cluster.image, 0);
-        cluster.done(pass);
+        cluster.commit(pass);
         assert_eq!(cluster.partition("single").replicas, [2]);
     }
 
     #[test]
     fn a_broker_that_is_being_decommissioned_is_avoided() {
-        let impair =
-            |cluster: &mut Cluster| cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
+        let impair = |cluster: &mut Cluster| {
+            cluster
+                .set_directive(&Directive::Drain(2), Some("true"))
+                .unwrap()
+        };
         check_elections(impair);
 
         let mut cluster = Cluster::new();
         cluster.create("t", &[1, 2]);
         impair(&mut cluster);
-        assert_eq!(cluster.placed(3)[1], [1, 3, 4]);
-        cluster.lock(1).unwrap();
+        assert_eq!(cluster.placed(3).replicas, [1, 3, 4]);
+        cluster.begin_maintenance(1).unwrap();
         assert_eq!(cluster.partition("t").leader, 2);
     }
 
     #[test]
     fn a_drained_broker_stays_decommissioned_until_it_has_new_disks() {
         let mut cluster = Cluster::new();
-        cluster.mark(&Directive::Drain(2), Some("true")).unwrap();
+        cluster
+            .set_directive(&Directive::Drain(2), Some("true"))
+            .unwrap();
 
         // One of its disks is replaced in the second restart.
         for log_dirs in [dirs(2), vec![dirs(2)[1], dirs(7)[0]]] {
@@ -575,14 +615,14 @@ mod tests {
                 "it is starting"
             );
             cluster.report(2, ReplicaReport::default());
-            assert_eq!(cluster.placed(3)[1], [1, 3, 4]);
+            assert_eq!(cluster.placed(3).replicas, [1, 3, 4]);
         }
 
         cluster.stop(2);
         cluster.unregister(2).unwrap();
         cluster.register(2, dirs(8));
         cluster.report(2, ReplicaReport::default());
-        assert_eq!(cluster.placed(3)[1], [1, 2, 3, 4]);
+        assert_eq!(cluster.placed(3).replicas, [1, 2, 3, 4]);
         let defaults = ConfigResource::cluster_default();
         assert!(cluster.image.configs.get(&defaults).is_empty());
     }
@@ -626,8 +666,8 @@ mod tests {
         cluster.create("t", &[1, 3]);
         cluster.reassign("t", &[2, 3]);
         cluster.stop(3);
-        cluster.lock(1).unwrap_err();
-        cluster.lock(2).unwrap();
+        cluster.begin_maintenance(1).unwrap_err();
+        cluster.begin_maintenance(2).unwrap();
 
         cluster.stop(1);
         let partition = cluster.partition("t");

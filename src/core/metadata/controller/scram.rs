@@ -112,7 +112,8 @@ fn check(image: &Image, change: &ScramChange) -> Result<(), Problem> {
     }
 }
 
-/// Converts a checked change to its record. Fails for a credential without a key.
+/// Converts a checked change to its record. Fails for a credential without a key. This is checked
+/// last, so a user that occurs twice gets the error for the duplicate instead.
 fn into_record(change: ScramChange) -> Result<Record, Problem> {
     match change {
         ScramChange::Remove {
@@ -131,6 +132,10 @@ fn into_record(change: ScramChange) -> Result<Record, Problem> {
 mod tests {
     use super::super::tests::TestController;
     use super::*;
+
+    const SHA_256: i8 = 1;
+    const SHA_512: i8 = 2;
+    const UNKNOWN_MECHANISM: i8 = 3;
 
     fn set(user: &str, mechanism: i8, iterations: i32) -> ScramChange {
         ScramChange::Set(UserScramCredentialRecord {
@@ -151,62 +156,75 @@ mod tests {
 
     #[test]
     fn every_user_gets_one_result() {
-        let harness = TestController::started();
-        let mut image = harness.image();
-        let mut alter = |changes: Vec<ScramChange>| {
-            let outcome = harness.controller.alter_scram_credentials(&image, changes);
-            for record in &outcome.records {
-                let offset = image.offset + 1;
-                image
-                    .apply(record, offset, &mut crate::Delta::default())
-                    .unwrap();
-            }
-
-            let code =
-                |result: Result<(), Problem>| result.map_or_else(|p| p.code, |()| ErrorCode::None);
-            let results = outcome
-                .response
-                .into_iter()
-                .map(|(user, result)| (user, code(result)));
-            (outcome.records.len(), results.collect::<Vec<_>>())
-        };
-
-        let entry = |user: &str, code| (user.to_owned(), code);
+        let without_key = ScramChange::Set(UserScramCredentialRecord {
+            name: "empty".to_owned(),
+            mechanism: SHA_256,
+            iterations: 4096,
+            ..UserScramCredentialRecord::default()
+        });
         let changes = vec![
-            remove("missing", 1),
-            set("alice", 1, 4096),
-            ScramChange::Set(UserScramCredentialRecord {
-                name: "empty".to_owned(),
-                mechanism: 1,
-                iterations: 4096,
-                ..UserScramCredentialRecord::default()
-            }),
-            set("few", 1, 4095),
-            set("many", 2, 16_385),
-            set("other", 3, 4096),
-            set("", 1, 4096),
-            set("twice", 1, 4096),
-            set("twice", 2, 4096),
-            set("missing", 1, 4096),
+            remove("missing", SHA_256),
+            set("alice", SHA_256, 4096),
+            without_key,
+            set("few", SHA_256, 4095),
+            set("many", SHA_512, 16_385),
+            set("other", UNKNOWN_MECHANISM, 4096),
+            set("", SHA_256, 4096),
+            set("twice", SHA_256, 4096),
+            set("twice", SHA_512, 4096),
+            set("missing", SHA_256, 4096),
         ];
 
+        let harness = TestController::started();
+        let outcome = harness
+            .controller
+            .alter_scram_credentials(&harness.image(), changes);
+
+        // The results are sorted by user. Only the credential of `alice` is valid.
         let expected = [
-            entry("", ErrorCode::UnacceptableCredential),
-            entry("alice", ErrorCode::None),
-            entry("empty", ErrorCode::UnacceptableCredential),
-            entry("few", ErrorCode::UnacceptableCredential),
-            entry("many", ErrorCode::UnacceptableCredential),
-            entry("missing", ErrorCode::ResourceNotFound),
-            entry("other", ErrorCode::UnsupportedSaslMechanism),
-            entry("twice", ErrorCode::DuplicateResource),
+            ("", ErrorCode::UnacceptableCredential),
+            ("alice", ErrorCode::None),
+            ("empty", ErrorCode::UnacceptableCredential),
+            ("few", ErrorCode::UnacceptableCredential),
+            ("many", ErrorCode::UnacceptableCredential),
+            ("missing", ErrorCode::ResourceNotFound),
+            ("other", ErrorCode::UnsupportedSaslMechanism),
+            ("twice", ErrorCode::DuplicateResource),
         ];
+        assert_eq!(error_codes(&outcome.response), expected);
+        assert_eq!(outcome.records.len(), 1);
+    }
 
-        assert_eq!(alter(changes), (1, expected.to_vec()));
-        assert_eq!(alter(vec![remove("alice", 2)]).0, 0);
-        assert_eq!(alter(vec![remove("alice", 1), set("alice", 2, 4096)]).0, 0);
-        assert_eq!(
-            alter(vec![remove("alice", 1)]),
-            (1, vec![entry("alice", ErrorCode::None)])
-        );
+    #[test]
+    fn a_removal_needs_an_existing_credential_and_no_other_change_of_the_user() {
+        let harness = TestController::started();
+        let controller = &harness.controller;
+        let mut image = harness.image();
+        let created = controller.alter_scram_credentials(&image, vec![set("alice", SHA_256, 4096)]);
+        let offset = image.offset + 1;
+        image
+            .apply(&created.records[0], offset, &mut crate::Delta::default())
+            .unwrap();
+        let alter = |changes| controller.alter_scram_credentials(&image, changes);
+
+        let other_mechanism = alter(vec![remove("alice", SHA_512)]);
+        assert!(other_mechanism.records.is_empty());
+
+        let two_changes = alter(vec![remove("alice", SHA_256), set("alice", SHA_512, 4096)]);
+        assert!(two_changes.records.is_empty());
+
+        let removed = alter(vec![remove("alice", SHA_256)]);
+        assert_eq!(error_codes(&removed.response), [("alice", ErrorCode::None)]);
+        assert_eq!(removed.records.len(), 1);
+    }
+
+    fn error_codes(results: &[(String, Result<(), Problem>)]) -> Vec<(&str, ErrorCode)> {
+        results
+            .iter()
+            .map(|(user, result)| match result {
+                Ok(()) => (user.as_str(), ErrorCode::None),
+                Err(problem) => (user.as_str(), problem.code),
+            })
+            .collect()
     }
 }

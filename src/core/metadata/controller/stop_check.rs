@@ -149,24 +149,32 @@ impl StopCheck {
 
     /// Returns the number of in-sync replicas that keep serving the partition while the nodes are
     /// stopped.
-    ///
-    /// A replica with a fault counts only if the stopping replicas have the same one. Otherwise no
-    /// broker could be restarted while all disks are full, or while all copies of a record are
-    /// damaged.
     pub fn remaining(&self, partition: &PartitionState<'_>, impairments: Impairments<'_>) -> usize {
-        let can_serve = |id: i32| match impairments(partition, id) {
-            Some(Impairment::Suspected) => false,
-            Some(fault) if fault.is_fault() => self
-                .needed_stopping_replicas(partition)
-                .all(|stopping| impairments(partition, stopping) == Some(fault)),
-            _ => true,
-        };
-
         partition
             .isr
             .iter()
-            .filter(|id| self.stays(id) && !self.fenced.contains(id) && can_serve(**id))
+            .filter(|id| self.stays(id) && !self.fenced.contains(id))
+            .filter(|id| self.can_replace_stopping(partition, **id, impairments))
             .count()
+    }
+
+    /// Returns whether the replica on broker `id` is healthy enough to replace the stopping ones.
+    fn can_replace_stopping(
+        &self,
+        partition: &PartitionState<'_>,
+        id: i32,
+        impairments: Impairments<'_>,
+    ) -> bool {
+        let fault = match impairments(partition, id) {
+            Some(Impairment::Suspected) => return false,
+            Some(impairment) if impairment.is_fault() => impairment,
+            _ => return true,
+        };
+
+        // If all stopping replicas have the same fault, their stop makes nothing worse. This allows
+        // a restart while all disks are full, or while all copies of a record are damaged.
+        self.needed_stopping_replicas(partition)
+            .all(|stopping| impairments(partition, stopping) == Some(fault))
     }
 
     /// Returns the stopping brokers that the partition may need. That includes a running member of

@@ -124,12 +124,56 @@ mod tests {
     use crate::image::{ConfigKind, FeatureRange};
     use crate::records::{ConfigRecord, PartitionRecord, Record, TopicRecord};
 
+    /// The id of each broker, and whether it is fenced.
     const BROKERS: [(i32, bool); 3] = [(1, false), (2, false), (3, false)];
 
     /// Three brokers, and topics with one partition.
     struct Cluster {
         controller: Controller,
         image: Image,
+    }
+
+    /// A topic with one partition. The first member of the ISR is the leader.
+    struct TestTopic {
+        name: &'static str,
+        replicas: &'static [i32],
+        isr: &'static [i32],
+        elr: &'static [i32],
+        min_isr: usize,
+        allows_unclean_election: bool,
+    }
+
+    /// Returns a topic whose replicas are all in sync, with `min.insync.replicas` 1.
+    fn topic(name: &'static str, replicas: &'static [i32]) -> TestTopic {
+        TestTopic {
+            name,
+            replicas,
+            isr: replicas,
+            elr: &[],
+            min_isr: 1,
+            allows_unclean_election: false,
+        }
+    }
+
+    impl TestTopic {
+        fn with_isr(self, isr: &'static [i32]) -> Self {
+            Self { isr, ..self }
+        }
+
+        fn with_elr(self, elr: &'static [i32]) -> Self {
+            Self { elr, ..self }
+        }
+
+        fn with_min_isr(self, min_isr: usize) -> Self {
+            Self { min_isr, ..self }
+        }
+
+        fn with_unclean_election(self) -> Self {
+            Self {
+                allows_unclean_election: true,
+                ..self
+            }
+        }
     }
 
     impl Cluster {
@@ -148,16 +192,15 @@ mod tests {
             }
         }
 
-        /// The first member of the ISR is the leader. Only the topic `unclean` allows unclean
-        /// elections.
-        fn create(
-            &mut self,
-            name: &str,
-            replicas: &[i32],
-            isr: &[i32],
-            elr: &[i32],
-            min_isr: usize,
-        ) -> Uuid {
+        fn create(&mut self, topic: TestTopic) -> Uuid {
+            let TestTopic {
+                name,
+                replicas,
+                isr,
+                elr,
+                min_isr,
+                allows_unclean_election,
+            } = topic;
             let topic_id = Uuid::from_u128(1000 + self.image.topics.len() as u128);
             let setting = |key: &str, value: String| ConfigRecord {
                 resource_type: ConfigKind::Topic as i8,
@@ -185,7 +228,7 @@ mod tests {
                 setting("min.insync.replicas", min_isr.to_string()).into(),
                 setting(
                     "unclean.leader.election.enable",
-                    (name == "unclean").to_string(),
+                    allows_unclean_election.to_string(),
                 )
                 .into(),
             ]);
@@ -230,6 +273,7 @@ mod tests {
             &self.image.topics.by_name(name).unwrap().partitions[&0]
         }
 
+        /// Returns the leader and the ISR.
         fn state(&self, name: &str) -> (i32, &[i32]) {
             (self.partition(name).leader, &self.partition(name).isr)
         }
@@ -239,12 +283,12 @@ mod tests {
     fn only_partitions_that_keep_their_minimum_isr_move() {
         for image in [cluster(&BROKERS), elr_cluster(&BROKERS)] {
             let mut cluster = Cluster::new(image);
-            cluster.create("replicated", &[1, 2, 3], &[1, 2, 3], &[], 2);
-            cluster.create("single", &[1], &[1], &[], 1);
-            cluster.create("lagging", &[1, 2], &[1], &[], 1);
-            cluster.create("led", &[1, 2], &[1, 2], &[], 2);
-            cluster.create("followed", &[2, 1], &[2, 1], &[], 2);
-            cluster.create("unclean", &[1, 2, 3], &[1, 2, 3], &[], 1);
+            cluster.create(topic("replicated", &[1, 2, 3]).with_min_isr(2));
+            cluster.create(topic("single", &[1]));
+            cluster.create(topic("lagging", &[1, 2]).with_isr(&[1]));
+            cluster.create(topic("led", &[1, 2]).with_min_isr(2));
+            cluster.create(topic("followed", &[2, 1]).with_min_isr(2));
+            cluster.create(topic("unclean", &[1, 2, 3]).with_unclean_election());
 
             assert_eq!(cluster.suspect(1), Failover::Partial);
             assert_eq!(cluster.state("unclean"), (1, &[1, 2, 3][..]));
@@ -255,6 +299,7 @@ mod tests {
             assert_eq!(cluster.state("followed"), (2, &[2, 1][..]));
             assert!(!cluster.image.brokers[&1].fenced);
 
+            // The broker is fenced when its session expires.
             let expired = cluster
                 .controller
                 .fence_stale(&cluster.image, 9_000)
@@ -266,8 +311,8 @@ mod tests {
     #[test]
     fn brokers_behind_one_proxy_leave_an_isr_only_down_to_its_minimum() {
         let mut cluster = Cluster::new(elr_cluster(&BROKERS));
-        cluster.create("three", &[1, 2, 3], &[1, 2, 3], &[], 2);
-        cluster.create("two", &[1, 2], &[1, 2], &[], 1);
+        cluster.create(topic("three", &[1, 2, 3]).with_min_isr(2));
+        cluster.create(topic("two", &[1, 2]));
 
         assert_eq!(cluster.suspect(1), Failover::Complete);
         assert!(cluster.image.brokers[&1].fenced);
@@ -283,16 +328,24 @@ mod tests {
     fn an_unclean_election_waits_for_the_next_heartbeat_of_a_suspected_broker() {
         for image in [cluster(&BROKERS), elr_cluster(&BROKERS)] {
             let mut cluster = Cluster::new(image);
-            cluster.create("single", &[2], &[2], &[], 1);
-            cluster.create("t", &[1, 2], &[1, 2], &[], 1);
-            cluster.create("unclean", &[1, 2], &[1], &[], 1);
+            cluster.create(topic("single", &[2]));
+            cluster.create(topic("t", &[1, 2]));
+            cluster.create(
+                topic("unclean", &[1, 2])
+                    .with_isr(&[1])
+                    .with_unclean_election(),
+            );
 
+            // The topic `single` keeps broker 2 unfenced. It is the only candidate after broker 1
+            // has failed, but is not elected while it is suspected.
             assert_eq!(cluster.suspect(2), Failover::Partial);
             cluster.fence(1);
             let refused = Err(ErrorCode::EligibleLeadersNotAvailable);
             assert_eq!(cluster.elect("t", ElectionKind::Unclean), refused);
             assert!(!cluster.partition("unclean").has_leader());
 
+            // After the heartbeat, only the topic that allows unclean elections gets a leader
+            // without a request.
             cluster.heartbeat(2);
             assert_eq!(cluster.state("unclean"), (2, &[2][..]));
             assert!(!cluster.partition("t").has_leader());
@@ -303,12 +356,13 @@ mod tests {
     #[test]
     fn a_suspected_member_of_the_isr_is_elected_last() {
         let mut cluster = Cluster::new(elr_cluster(&BROKERS));
-        cluster.create("t", &[1, 2, 3], &[2, 1, 3], &[], 3);
+        cluster.create(topic("t", &[1, 2, 3]).with_isr(&[2, 1, 3]).with_min_isr(3));
 
         assert_eq!(cluster.suspect(1), Failover::Partial);
         let refused = Err(ErrorCode::PreferredLeaderNotAvailable);
         assert_eq!(cluster.elect("t", ElectionKind::Preferred), refused);
 
+        // Broker 1 is the preferred leader, but leads only when no other replica is left.
         cluster.fence(2);
         assert_eq!(cluster.partition("t").leader, 3);
         cluster.fence(3);
@@ -318,7 +372,12 @@ mod tests {
     #[test]
     fn members_of_an_elr_and_the_last_broker_stay_unfenced() {
         let mut cluster = Cluster::new(elr_cluster(&BROKERS));
-        cluster.create("t", &[1, 2, 3], &[2], &[1], 2);
+        cluster.create(
+            topic("t", &[1, 2, 3])
+                .with_isr(&[2])
+                .with_elr(&[1])
+                .with_min_isr(2),
+        );
         assert_eq!(cluster.suspect(1), Failover::Partial);
         assert_eq!(cluster.partition("t").elr, [1]);
 
@@ -329,8 +388,8 @@ mod tests {
     #[test]
     fn a_suspected_broker_joins_an_isr_again_after_its_next_heartbeat() {
         let mut cluster = Cluster::new(cluster(&BROKERS));
-        cluster.create("single", &[1], &[1], &[], 1);
-        let topic_id = cluster.create("t", &[1, 2], &[1, 2], &[], 1);
+        cluster.create(topic("single", &[1]));
+        let topic_id = cluster.create(topic("t", &[1, 2]));
         cluster.suspect(1);
 
         let member = |broker_id| IsrMember {
@@ -374,7 +433,7 @@ mod tests {
     #[test]
     fn a_suspected_broker_can_restart_before_its_session_expires() {
         let mut cluster = Cluster::new(cluster(&BROKERS));
-        cluster.create("single", &[1], &[1], &[], 1);
+        cluster.create(topic("single", &[1]));
         let request = RegisterBroker {
             broker_id: 1,
             features: vec![FeatureRange {

@@ -105,19 +105,24 @@ mod tests {
 
     const BROKERS: [i32; 6] = [0, 1, 2, 3, 4, 5];
 
+    /// Returns a record for one of two topics with up to six partitions. It may be invalid, for
+    /// example because its topic does not exist.
     fn random_record(random: &mut Random, step: usize) -> Record {
-        let mut ids = BROKERS;
-        random.shuffle(&mut ids);
-        let topic = ids[0].unsigned_abs() % 2;
-        let partition_id = ids[1];
+        let mut numbers = [0_i32, 1, 2, 3, 4, 5];
+        random.shuffle(&mut numbers);
+        let topic = numbers[0].unsigned_abs() % 2;
+        let partition_id = numbers[1];
         let name = topic.to_string();
         let topic_id = Uuid::from_u128(topic.into());
 
+        // The ISR and the ELR contain brokers that are not replicas, which the index must list too.
+        let mut ids = BROKERS;
         random.shuffle(&mut ids);
         let replicas = ids[..3].to_vec();
         let isr = ids[2..4].to_vec();
         let elr = ids[5..].to_vec();
 
+        // Each cycle of 50 steps removes a topic, creates topics, adds partitions and changes them.
         match step % 50 {
             0 => RemoveTopicRecord { topic_id }.into(),
             1..4 => TopicRecord { name, topic_id }.into(),
@@ -141,6 +146,28 @@ mod tests {
         }
     }
 
+    /// Compares the index and the count of one broker with a scan of all partitions.
+    fn assert_matches_scan(image: &Image, broker_id: i32, last_record: &Record) {
+        let mut count = 0;
+        for topic in image.topics.iter() {
+            let mut scanned = Vec::from_iter(&topic.partitions);
+            scanned.retain(|(_, state)| {
+                state.replicas.contains(&broker_id)
+                    || state.isr.contains(&broker_id)
+                    || state.elr.contains(&broker_id)
+            });
+
+            let indexed = Vec::from_iter(topic.partitions_on(broker_id));
+            assert_eq!(indexed, scanned, "{last_record:?}");
+            count += scanned.len();
+        }
+        assert_eq!(
+            image.topics.replica_count(broker_id),
+            count,
+            "{last_record:?}"
+        );
+    }
+
     #[test]
     fn the_index_and_the_counts_agree_with_a_scan() {
         let mut image = Image::empty();
@@ -149,28 +176,16 @@ mod tests {
 
         for step in 0..1000 {
             let record = random_record(&mut random, step);
-            applied += usize::from(image.apply(&record, 1, &mut Delta::default()).is_ok());
+            let result = image.apply(&record, 1, &mut Delta::default());
+            if result.is_ok() {
+                applied += 1;
+            }
 
-            for id in BROKERS {
-                let mut count = 0;
-                for topic in image.topics.iter() {
-                    let mut scanned = Vec::from_iter(&topic.partitions);
-                    scanned.retain(|(_, state)| {
-                        [&state.replicas, &state.isr, &state.elr]
-                            .iter()
-                            .any(|ids| ids.contains(&id))
-                    });
-                    assert_eq!(
-                        Vec::from_iter(topic.partitions_on(id)),
-                        scanned,
-                        "{record:?}"
-                    );
-                    count += scanned.len();
-                }
-                assert_eq!(image.topics.replica_count(id), count, "{record:?}");
+            for broker_id in BROKERS {
+                assert_matches_scan(&image, broker_id, &record);
             }
         }
 
-        assert!(applied > 500, "{applied}");
+        assert!(applied > 500, "only {applied} records were valid");
     }
 }

@@ -59,8 +59,10 @@ impl MetricName {
 
 impl Ord for MetricName {
     fn cmp(&self, other: &Self) -> Ordering {
+        // A test counts the comparisons, to show that a search does not scan all names.
         #[cfg(test)]
         tests::COMPARISONS.set(tests::COMPARISONS.get() + 1);
+
         let by_metric = self.unified().cmp(other.unified());
         by_metric.then_with(|| self.0.cmp(&other.0))
     }
@@ -549,14 +551,19 @@ mod tests {
             .into()
         };
 
+        // Each step has a record, and the number of listed topics after it.
         let steps: [(Record, usize); 10] = [
             (TopicRecord::default().into(), 0),
             (put(0, 1), 0),
-            (put(1, -1), 1),
+            // Partition 1 has no leader.
+            (put(1, super::NO_LEADER), 1),
+            // Partition 0 starts a reassignment, which remains when partition 1 gets a leader.
             (change(0, &[1], &[2]), 1),
             (put(1, 1), 1),
+            // The reassignment ends with an empty ISR, which then recovers.
             (change(0, &[], &[]), 1),
             (change(0, &[1], &[]), 0),
+            // The topic is deleted with an empty ISR. A new one does not inherit its count.
             (change(1, &[], &[]), 1),
             (RemoveTopicRecord::default().into(), 0),
             (TopicRecord::default().into(), 0),

@@ -8,14 +8,17 @@
 //! fetch offset.
 //!
 //! ```text
-//!          election timeout              pre-vote won             election won
-//! Unattached -----------> Prospective ---------------> Candidate -------------> Leader
-//!     ^  \                  |     ^    (epoch + 1, votes   |                      |
-//!     |   \ finds a leader  |     |     for itself)        | election             | no majority
-//!     |    \                |     |                        | lost                 | fetches, or
-//!     |     v               v     |                        v                      v shutdown
-//!     |   Follower <--- previous leader               Prospective              Resigned
-//!     +----------------- any higher epoch, from every state ----------------- (epoch + 1)
+//! State         Event                                   Next state
+//! Unattached    election timeout                        Prospective
+//! Unattached    finds the leader                        Follower
+//! Follower      fetch timeout                           Prospective
+//! Prospective   wins the pre-vote                       Candidate, in the next epoch
+//! Prospective   loses the pre-vote, or timeout          Follower, or Unattached without a leader
+//! Candidate     wins the election                       Leader
+//! Candidate     election timeout                        Prospective
+//! Leader        no majority fetches, or shutdown        Resigned
+//! Resigned      election timeout                        Unattached, in the next epoch
+//! any           learns of a higher epoch                Follower, or Unattached without a leader
 //! ```
 //!
 //! Safety rules and where they are enforced:
@@ -236,13 +239,13 @@ impl Quorum {
     }
 
     /// Returns whether this node needs the consent of all voters to become the leader, not just
-    /// that of a majority. There are two cases.
+    /// that of a majority. This applies if a single other voter may have committed records that
+    /// this node lacks:
     ///
-    /// Its log is empty, and `first_election_requires_all` is set. Only voters with an empty log
-    /// vote for a candidate with an empty log, so a majority with new disks cannot replace the log
-    /// of a voter that is down.
-    ///
-    /// Or its log may lack committed records, because it comes from a backup or has lost records.
+    /// - The log is empty, and `first_election_requires_all` is set. Otherwise a majority with new
+    ///   disks could replace the log of a voter that is down.
+    /// - The log comes from a backup, and another voter may have a newer one.
+    /// - The log has lost records to disk damage.
     pub fn needs_all_voters(&self) -> bool {
         let starts_log = self.settings.first_election_requires_all && self.now.end_offset == 0;
         // If all voters grant their pre-votes, none of them has the lost records.
@@ -252,8 +255,6 @@ impl Quorum {
     }
 
     /// Returns whether the log comes from a backup, and no leader has committed a record since.
-    /// Such a node needs the votes of all voters too, because a majority with older backups lacks
-    /// committed records.
     pub fn is_restoring(&self) -> bool {
         self.settings.is_restored && self.high_watermark.is_none()
     }
@@ -264,16 +265,15 @@ impl Quorum {
     /// A leader may have committed these records with the acknowledgement of this node. The node
     /// therefore rejects candidates with a shorter log, and is no candidate itself. Every leader of
     /// that epoch or a later one takes its log to this position or beyond.
-    ///
-    /// With [`Settings::may_give_up_lost`], the node can be a candidate, but needs all voters. It
-    /// lowers the position to the longest log of the voters, once it knows all of them.
     pub fn lost_end(&self) -> Option<LogPosition> {
         self.settings.lost_end
     }
 
-    /// Returns whether this node may give up the lost records that no voter has. The setting is
-    /// overridden at the start if the lost records may have added a voter: this node could not ask
-    /// that voter, which may still have them.
+    /// Returns whether this node may stop waiting for the lost records that no voter has. Such a
+    /// node can be a candidate, but needs the consent of all voters.
+    ///
+    /// This is false despite [`Settings::may_give_up_lost`] if the lost records may have added a
+    /// voter. This node cannot ask that voter, which may still have them.
     pub fn may_give_up_lost(&self) -> bool {
         self.settings.may_give_up_lost
     }

@@ -303,20 +303,29 @@ impl Quorum {
         let announced = claim.address.as_ref();
         self.check_voter_request(claim.epoch, id)?;
 
+        // The leader is adopted even if the request is addressed to another voter.
         let is_consistent = self.observe_leader(claim.epoch, Some(id), announced);
-
-        // After a restart, the address of the leader comes from the voters in the log, which may be
-        // outdated.
-        let address = self.address_to_follow(id, announced);
-        if self.follows(Some(id)) && address != self.address_of(id) {
-            self.set_leader(Leader { id, address });
-        }
+        self.refresh_leader_address(id, announced);
 
         self.check_recipient(claim.voter)?;
         if !is_consistent {
             return Err(ErrorCode::InconsistentVoterSet);
         }
         Ok(())
+    }
+
+    /// Switches to the new address of the leader, if this node follows it. After a restart, the
+    /// known address comes from the voters in the log, which may be outdated.
+    fn refresh_leader_address(&mut self, id: i32, announced: Option<&Address>) {
+        if !self.follows(Some(id)) {
+            return;
+        }
+
+        let known_address = self.address_of(id);
+        let address = self.address_to_follow(id, announced);
+        if address != known_address {
+            self.set_leader(Leader { id, address });
+        }
     }
 
     /// Rejects a request from an earlier epoch or with an invalid sender id.
@@ -347,18 +356,19 @@ impl Quorum {
         leader_id: Option<i32>,
         address: Option<&Address>,
     ) -> bool {
-        let is_new_epoch = epoch > self.term.epoch;
-        if is_new_epoch {
+        if epoch > self.term.epoch {
             self.enter_epoch(epoch);
+            // If the epoch has a leader, `set_leader` below sets the new state.
+            if leader_id.is_none() {
+                self.become_unattached();
+            }
         }
 
         let Some(id) = leader_id else {
-            if is_new_epoch {
-                self.become_unattached();
-            }
             return true;
         };
-        if self.leader_id().is_some_and(|current_id| current_id != id) {
+        let has_other_leader = self.leader_id().is_some_and(|known_id| known_id != id);
+        if has_other_leader {
             return false;
         }
 

@@ -91,10 +91,9 @@ enum Transition {
 impl Quorum {
     /// Restores the state of the previous run.
     pub(super) fn resume(&mut self, saved: Option<PersistedState>) {
-        // The saved state may name a voter that the log does not list. The record that added this
-        // voter may then be among the lost records, and the new voter would still have them. This
-        // node asks only the voters in its log, so it could wrongly conclude that no voter has the
-        // records.
+        // Giving up lost records requires an answer from every voter. If the saved state names a
+        // voter that the log does not list, the record that added it may be lost too. This node
+        // would never ask that voter, which may still have the records.
         if let Some(saved) = &saved
             && self.names_unknown_voter(saved)
         {
@@ -146,7 +145,10 @@ impl Quorum {
 
         saved.leader_id.is_some_and(is_unknown) || saved.voted.is_some_and(is_unknown_vote)
     }
+}
 
+/// Timers: the transitions and requests that become due as time passes.
+impl Quorum {
     /// Performs all due transitions. Afterwards the state has a deadline in the future or none.
     pub(super) fn perform_due_transitions(&mut self) {
         while let Some(transition) = self.due_transition() {
@@ -260,7 +262,10 @@ impl Quorum {
             self.calls.push(Call { to, request });
         }
     }
+}
 
+/// Transitions between the states.
+impl Quorum {
     /// Starts a higher epoch without a leader or a vote. The caller sets the new state.
     pub(super) fn enter_epoch(&mut self, epoch: i32) {
         debug_assert!(
@@ -353,17 +358,16 @@ impl Quorum {
         let Some(epoch) = self.term.epoch.checked_add(1) else {
             return;
         };
-        self.enter_epoch(epoch);
-        self.term.voted = Some(self.me);
 
-        // A node that needs the consent of all voters normally gets it in the pre-vote, and a
-        // majority is then enough in the election. But the pre-vote is cut short if a voter does
-        // not support pre-votes. In that case, all voters must grant their votes in the election
-        // itself.
+        // The consent of all voters is needed only once. A node normally gets it in the pre-vote,
+        // but that is skipped if a voter does not support pre-votes.
         let has_won_pre_vote =
             matches!(&self.state, State::Prospective { votes, .. } if votes.is_won());
         let mut votes = VoterRequests::new(self.history.keys(), &self.me);
         votes.needs_all = self.needs_all_voters() && !has_won_pre_vote;
+
+        self.enter_epoch(epoch);
+        self.term.voted = Some(self.me);
         let election_ms = self.random_election_ms();
         self.state = State::Candidate { votes, election_ms };
 
@@ -430,6 +434,18 @@ impl Quorum {
         };
     }
 
+    /// Returns to the previous leader after a failed pre-vote, if there was one.
+    fn end_pre_vote(&mut self) {
+        if self.leader_address().is_some() {
+            self.become_follower()
+        } else {
+            self.become_unattached()
+        }
+    }
+}
+
+/// Early elections, and the resignation of a leader.
+impl Quorum {
     /// Handles a refused connection to the leader. Its process has ended, so this node does not
     /// wait until `controller.quorum.fetch.timeout.ms` expires. The voters start their pre-votes in
     /// the order of their ids, so that they do not split the vote. The delay doubles with each
@@ -479,9 +495,8 @@ impl Quorum {
             return;
         }
 
-        // A node with lost records may reject a candidate whose log is longer than its own, and
-        // that candidate rejects the node in turn. If both restarted their pre-votes after each
-        // rejection, as below, they would exchange requests without a pause.
+        // A node with lost records and a candidate with a longer log may reject each other. Both
+        // would then restart their pre-votes below, and exchange requests without a pause.
         if self.lost_end().is_some() {
             return;
         }
@@ -543,16 +558,10 @@ impl Quorum {
             self.become_resigned(successors);
         }
     }
+}
 
-    /// Returns to the previous leader after a failed pre-vote, if there was one.
-    fn end_pre_vote(&mut self) {
-        if self.leader_address().is_some() {
-            self.become_follower()
-        } else {
-            self.become_unattached()
-        }
-    }
-
+/// Conditions and deadlines of the transitions.
+impl Quorum {
     /// A leader resigns when no majority fetches in time, or when its own removal is committed.
     fn has_to_resign(&self, leading: &Leading) -> bool {
         let has_lost_majority = self.has_other_voters() && leading.majority_by_ms <= self.now.ms;
@@ -562,22 +571,22 @@ impl Quorum {
         has_lost_majority || was_removed
     }
 
-    /// Returns whether this node can be a candidate. Voters can, and so can a voter that has just
-    /// been removed.
-    ///
-    /// A voter that has just been removed can still be a candidate, because otherwise there might
-    /// be no leader: voters that lack the record of the removal need its vote, but its log is
-    /// longer than theirs, so it cannot vote for them. It does not count itself towards the
-    /// majority, and resigns once the record is committed.
+    /// Returns whether this node may run for leader.
     fn can_be_candidate(&self) -> bool {
+        // A voter can still run while its removal is uncommitted. Voters that lack the record of
+        // the removal need its vote, but cannot get it with their shorter logs. Without its
+        // candidacy, there might be no leader at all.
+        if !self.history.is_recent_voter(&self.me) {
+            return false;
+        }
+        if self.lost_end().is_none() {
+            return true;
+        }
+
         // A node with lost records must not lead while another voter may have them, because they
         // may be committed. If it may give them up, it can run, but needs the pre-votes of all
         // voters (see `needs_all_voters`). A voter with a longer log then prevents its election.
-        let can_ask_all_voters =
-            self.settings.may_give_up_lost && self.is_voter() && self.has_other_voters();
-        let has_sufficient_log = self.lost_end().is_none() || can_ask_all_voters;
-
-        self.history.is_recent_voter(&self.me) && has_sufficient_log
+        self.settings.may_give_up_lost && self.is_voter() && self.has_other_voters()
     }
 
     pub(super) fn has_other_voters(&self) -> bool {

@@ -210,13 +210,14 @@ impl Active {
     /// after its backup was taken. Called by the first leader after a restore.
     pub(super) fn skip_used_ids(&mut self, now_ms: i64) -> Result<(), MetadataLogError> {
         let records = Controller::skip_used_ids(self.replay.image());
-        self.append_in_batches(&records, now_ms)
+        self.split_and_append(&records, now_ms)
     }
 
-    /// Ends any maintenance of a node, and makes the requests to the balancer wait for a
-    /// confirmation, if the previous leader may have been Apache Kafka. Apache Kafka does not apply
-    /// Ottla's authorization to these requests. `predecessors` are the ids of all nodes that can
-    /// have been the previous leader.
+    /// Suspends the stored requests for maintenance and balancing if the previous leader may have
+    /// been Apache Kafka, which stores them without Ottla's authorization checks. Any maintenance
+    /// ends, and the requests to the balancer wait for a confirmation.
+    ///
+    /// `predecessors` are the ids of all nodes that can have been the previous leader.
     pub(super) fn hold_unchecked_requests(
         &mut self,
         predecessors: &[i32],
@@ -248,7 +249,8 @@ impl Active {
         Ok(())
     }
 
-    /// Appends one batch and applies it to the image that the next operation sees.
+    /// Appends one batch and applies it to the image that the next operation sees. Records that may
+    /// not fit into one batch go through [`Self::split_and_append`].
     pub(super) fn append(
         &mut self,
         records: &[Record],
@@ -299,16 +301,12 @@ impl Active {
             ..Round::default()
         };
 
-        // Process queued heartbeats first, so that brokers whose heartbeats arrived while this
-        // thread was blocked are not fenced.
+        // The order of these three steps keeps a broker from being fenced while its heartbeat waits
+        // in the queue. The queued heartbeats run first. The periodic check for expired sessions
+        // follows directly. Admin operations come last, because they can be slow, and further
+        // heartbeats queue up while they run.
         self.take_commands(&mut round, first, commands)?;
-
-        // If the round is full, heartbeats may still be queued, and their brokers must not be
-        // fenced.
         self.run_periodic_tasks(round.queue_time(commands))?;
-
-        // Admin operations can be slow, and heartbeats queue up while they run. They come after the
-        // check for expired sessions, which would otherwise fence the brokers of these heartbeats.
         self.run_admin_jobs(&mut round)?;
 
         self.write_no_op_if_idle()?;
@@ -329,7 +327,7 @@ impl Active {
             match command {
                 Command::Write(job, respond_after, submitted) => {
                     round.last_submitted = Some(submitted);
-                    let response = self.write(job)?;
+                    let response = self.run_job(job)?;
                     match respond_after {
                         RespondAfter::Published => round.responses.push(response),
                         RespondAfter::Committed => round.early_responses.push(response),
@@ -361,7 +359,7 @@ impl Active {
     /// starve.
     fn run_admin_jobs(&mut self, round: &mut Round) -> Result<(), MetadataLogError> {
         while let Some(job) = self.admin_jobs.pop_front() {
-            let response = self.write(job)?;
+            let response = self.run_job(job)?;
             round.responses.push(response);
             if self.is_round_full(round.responses.len(), round.deadline_ms) {
                 break;
@@ -445,7 +443,10 @@ impl Active {
 
     /// Runs one operation. Records that cannot be encoded or applied are never appended; then only
     /// the operation fails, not the log.
-    fn write(&mut self, job: Job) -> Result<(Responder, Result<(), ErrorCode>), MetadataLogError> {
+    fn run_job(
+        &mut self,
+        job: Job,
+    ) -> Result<(Responder, Result<(), ErrorCode>), MetadataLogError> {
         let now_ms = self.read_clock();
         let (records, respond) = job(&mut self.controller, self.replay.image(), now_ms);
 
@@ -464,25 +465,29 @@ impl Active {
             }
         };
 
-        self.append_all(&batches, now_ms)?;
+        self.append_atomically(&batches, now_ms)?;
         Ok((respond, Ok(())))
     }
 
     /// Appends records for which no caller waits, such as those of a periodic task. Unlike in
-    /// `write`, a record that cannot be encoded stops the controller.
-    fn append_in_batches(
+    /// `run_job`, a record that cannot be encoded stops the controller.
+    fn split_and_append(
         &mut self,
         records: &[Record],
         now_ms: i64,
     ) -> Result<(), MetadataLogError> {
         let version = self.replay.image().features.metadata_version();
         let batches = split_into_batches(records, version)?;
-        self.append_all(&batches, now_ms)
+        self.append_atomically(&batches, now_ms)
     }
 
-    /// Records that do not fit into one batch are written as a metadata transaction, so that they
-    /// are applied completely or not at all.
-    fn append_all(&mut self, batches: &[&[Record]], now_ms: i64) -> Result<(), MetadataLogError> {
+    /// Appends the batches. Several batches are written as a metadata transaction, so that they are
+    /// applied completely or not at all.
+    fn append_atomically(
+        &mut self,
+        batches: &[&[Record]],
+        now_ms: i64,
+    ) -> Result<(), MetadataLogError> {
         let version = self.replay.image().features.metadata_version();
         // Older metadata versions have no transactions. Each batch is then applied on its own.
         let in_transaction = batches.len() > 1 && version.has_transactions();
@@ -500,21 +505,22 @@ impl Active {
     }
 
     /// Runs one step of each task that is due. An unfinished task continues in the next round, so
-    /// that heartbeats and the consensus module do not wait for all its steps. Commands that were
-    /// submitted within `queue_time` may still be queued.
+    /// that heartbeats and the consensus module do not wait for all its steps. `queue_time` is the
+    /// longest time that a command in the queue can have waited.
     fn run_periodic_tasks(&mut self, queue_time: Duration) -> Result<(), MetadataLogError> {
         let now_ms = self.read_clock();
 
-        // A session has expired only if it had expired before the queued heartbeats were submitted.
+        // A full round leaves heartbeats in the queue, which may renew their sessions. Sessions are
+        // therefore checked at the time up to which all heartbeats have been processed.
         let queue_time_ms = i64::try_from(queue_time.as_millis()).unwrap_or(i64::MAX);
-        let processed_ms = now_ms.saturating_sub(queue_time_ms);
+        let session_check_ms = now_ms.saturating_sub(queue_time_ms);
 
         // The tasks are moved out because each step borrows all of `self`.
         let mut tasks = std::mem::take(&mut self.periodic_tasks);
         let result = tasks
             .iter_mut()
             .filter(|task| task.due_ms <= now_ms)
-            .try_for_each(|task| self.run_step(task, now_ms, processed_ms));
+            .try_for_each(|task| self.run_step(task, now_ms, session_check_ms));
         self.periodic_tasks = tasks;
         result
     }
@@ -524,7 +530,7 @@ impl Active {
         &mut self,
         task: &mut PeriodicTask,
         now_ms: i64,
-        processed_ms: i64,
+        session_check_ms: i64,
     ) -> Result<(), MetadataLogError> {
         let controller = &mut self.controller;
         let image = self.replay.image();
@@ -533,7 +539,7 @@ impl Active {
             response: has_more,
         } = match task.kind {
             PeriodicTaskKind::FenceStaleBrokers => {
-                fence_stale_broker(controller, image, processed_ms)
+                fence_stale_broker(controller, image, session_check_ms)
             }
             PeriodicTaskKind::Maintenance => run_maintenance(controller, image, now_ms),
             PeriodicTaskKind::BalanceLeaders => controller.balance_leaders(image),
@@ -546,7 +552,7 @@ impl Active {
         if !has_more || records.is_empty() {
             task.due_ms = now_ms.saturating_add(task.interval_ms);
         }
-        self.append_in_batches(&records, now_ms)
+        self.split_and_append(&records, now_ms)
     }
 
     /// Appends a NoOpRecord if the log is idle, so that every node can detect that its metadata is
@@ -565,13 +571,13 @@ impl Active {
             return Ok(());
         }
 
-        // `append` marks every batch as `Unsynced::Records`, but this one alone may not need a
-        // sync.
-        let has_unsynced_records = self.unsynced == Unsynced::Records;
+        // If the NoOpRecord is the only unsynced record, `sync` may be able to skip the fsync.
+        let unsynced_after_append = match self.unsynced {
+            Unsynced::Nothing | Unsynced::NoOp => Unsynced::NoOp,
+            Unsynced::Records => Unsynced::Records,
+        };
         self.append(&[NoOpRecord {}.into()], now_ms)?;
-        if !has_unsynced_records {
-            self.unsynced = Unsynced::NoOp;
-        }
+        self.unsynced = unsynced_after_append;
         Ok(())
     }
 
@@ -621,10 +627,14 @@ fn check_applicable(image: &Image, records: &[Record]) -> Result<(), ImageError>
     Ok(())
 }
 
-/// Fences one broker whose session had expired at `now_ms`. The response is true if there may be
-/// more.
-fn fence_stale_broker(controller: &mut Controller, image: &Image, now_ms: i64) -> Outcome<bool> {
-    match controller.fence_stale(image, now_ms) {
+/// Fences one broker whose session had expired at `session_check_ms`. The response is true if there
+/// may be more.
+fn fence_stale_broker(
+    controller: &mut Controller,
+    image: &Image,
+    session_check_ms: i64,
+) -> Outcome<bool> {
+    match controller.fence_stale(image, session_check_ms) {
         Ok(outcome) => {
             if let Some(broker_id) = outcome.response {
                 warn!(broker_id, "broker session expired; fencing broker");

@@ -16,9 +16,8 @@ use tracing::warn;
 use super::OpenError;
 use super::quorum_member::QuorumMember;
 
-/// Interval between checks. It is longer than a failed pre-vote, during which a voter does not
-/// fetch. The first offer follows the second failed check, so that the broker of this node can hand
-/// over its partitions first.
+/// Interval between checks, and therefore between offers. A voter does not fetch during a pre-vote,
+/// so the interval must leave it time to fetch again after a failed one.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Result of the last check for spare file descriptors.
@@ -49,6 +48,9 @@ impl QuorumMember {
             checked_at: Some(Instant::now()),
             has_failed: !has_spare_descriptors(),
         };
+
+        // The offer waits for the second failed check, so that the broker of this node has time to
+        // hand over its partitions first.
         if had_failed && self.descriptors.has_failed {
             warn!("too many open files; asking the other voters to elect a new quorum leader");
             let actions = self.quorum.offer_leadership(self.now());

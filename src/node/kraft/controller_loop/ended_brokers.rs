@@ -9,9 +9,8 @@
 //!
 //! A refused connection shows that a process has ended only if the same process accepted one
 //! before: a broker opens its port after it was unfenced, and a firewall may reject all connections
-//! of the controllers. Each controller therefore connects to each broker once it is unfenced.
-//!
-//! A broker that has accepted this connection is *reached*.
+//! of the controllers. Each controller therefore connects to each broker once it is unfenced. A
+//! broker that has accepted this connection is *reached*.
 //!
 //! The check can still be wrong, for example if a proxy restarts. The controller therefore only
 //! *suspects* the broker: it removes it from the ISRs that keep `min.insync.replicas` other
@@ -48,19 +47,22 @@ const REACH_DELAY_MAX: Duration = Duration::from_secs(60);
 pub(super) struct BrokerConnections {
     /// Broker epochs of the brokers that have accepted a connection of this controller.
     pub reached: Mutex<BTreeMap<i32, i64>>,
-    /// Connection of the latest heartbeat. The connection owns the only strong reference, so the
-    /// entry is dead once it has closed.
-    heartbeats: Mutex<BTreeMap<i32, Weak<HeartbeatSender>>>,
+    /// Guard of the connection that carried the latest heartbeat. That connection owns the only
+    /// strong reference, so the strong count shows whether it is still open.
+    heartbeats: Mutex<BTreeMap<i32, Weak<CheckOnDrop>>>,
 }
 
 impl BrokerConnections {
-    /// Returns whether a refused connection would be a sign that the process of the broker has
-    /// ended. It is not if the broker has an open heartbeat connection, or if this registration was
-    /// never reached.
+    /// Returns whether a refused connection would show that the process of the broker has ended.
     fn may_have_ended(&self, broker_id: i32, broker_epoch: i64) -> bool {
-        let latest = self.heartbeats.lock().get(&broker_id).cloned();
-        let sends_heartbeats = latest.is_some_and(|latest| latest.strong_count() > 0);
-        !sends_heartbeats && self.reached.lock().get(&broker_id) == Some(&broker_epoch)
+        let guard = self.heartbeats.lock().get(&broker_id).cloned();
+        let has_heartbeat_connection = guard.is_some_and(|guard| guard.strong_count() > 0);
+        if has_heartbeat_connection {
+            return false;
+        }
+
+        // A refusal counts only if the process with this broker epoch was reached before.
+        self.reached.lock().get(&broker_id) == Some(&broker_epoch)
     }
 
     /// Removes the brokers that are no longer registered.
@@ -78,11 +80,12 @@ impl BrokerConnections {
 /// connection ends.
 #[derive(Default)]
 pub struct HeartbeatConnection {
-    sender: Option<Arc<HeartbeatSender>>,
+    /// `None` until the first heartbeat.
+    guard: Option<Arc<CheckOnDrop>>,
 }
 
-/// The broker at the other end of a [`HeartbeatConnection`]. Dropping it starts the check.
-struct HeartbeatSender {
+/// Guard that starts the check of a broker when it is dropped.
+struct CheckOnDrop {
     controller: ControllerHandle,
     runtime: Handle,
     broker_id: i32,
@@ -92,18 +95,20 @@ struct HeartbeatSender {
 impl HeartbeatConnection {
     /// Records a heartbeat that the controller has accepted.
     pub fn record(&mut self, controller: &ControllerHandle, broker_id: i32, broker_epoch: i64) {
-        // The check runs as a task that `drop` spawns, so there can be none without a runtime.
+        // The guard needs a runtime to spawn the check.
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
 
-        // The connection keeps its sender as long as the broker keeps its registration.
-        let previous = self
-            .sender
-            .take()
-            .filter(|sender| sender.broker_epoch == broker_epoch);
-        let sender = previous.unwrap_or_else(|| {
-            Arc::new(HeartbeatSender {
+        // A guard belongs to one registration. Dropping an outdated guard starts the check of the
+        // previous registration.
+        if let Some(guard) = &self.guard
+            && guard.broker_epoch != broker_epoch
+        {
+            self.guard = None;
+        }
+        let guard = self.guard.get_or_insert_with(|| {
+            Arc::new(CheckOnDrop {
                 controller: controller.clone(),
                 runtime,
                 broker_id,
@@ -112,12 +117,11 @@ impl HeartbeatConnection {
         });
 
         let heartbeats = &controller.broker_connections.heartbeats;
-        heartbeats.lock().insert(broker_id, Arc::downgrade(&sender));
-        self.sender = Some(sender);
+        heartbeats.lock().insert(broker_id, Arc::downgrade(guard));
     }
 }
 
-impl Drop for HeartbeatSender {
+impl Drop for CheckOnDrop {
     fn drop(&mut self) {
         let controller = self.controller.clone();
         let id = self.broker_id;
@@ -224,46 +228,30 @@ impl ControllerHandle {
     /// 3. The listener closes, and with it the accepted connection.
     /// 4. The next attempt is refused.
     ///
-    /// The accepted connection is watched during the delay, so that step 4 follows step 3 at once.
+    /// The accepted connection is watched during the next delay. If it closes, an additional
+    /// attempt is made at once, so that step 4 does not wait for the end of the delay.
     pub(super) async fn fail_over_if_ended(&self, broker_id: i32, broker_epoch: i64) {
-        // The connection that the previous attempt has opened.
-        let mut accepted = None;
-        for (index, delay_ms) in DELAYS_MS.into_iter().enumerate() {
+        let mut watched_connection = None;
+        // Only the first close causes an additional attempt, because a running broker with too many
+        // connections closes each new one.
+        let mut has_seen_close = false;
+
+        for delay_ms in DELAYS_MS {
             let delay = Duration::from_millis(delay_ms);
-            let was_closed = timeout(delay, closed(accepted.take())).await.is_ok();
-            if was_closed {
-                // The close has cut this delay short, so it is not used up.
-                let delays_ms = DELAYS_MS.into_iter().skip(index);
-                return self
-                    .probe_after_close(broker_id, broker_epoch, delays_ms)
-                    .await;
+            let wakeup = sleep_unless_closed(delay, watched_connection.take()).await;
+            if wakeup == Wakeup::ConnectionClosed {
+                has_seen_close = true;
+                if matches!(self.probe(broker_id, broker_epoch).await, Probe::Decided) {
+                    return;
+                }
+                // The regular attempt still follows after the whole delay.
+                sleep(delay).await;
             }
 
             match self.probe(broker_id, broker_epoch).await {
                 Probe::Decided => return,
-                Probe::Undecided(connection) => accepted = connection,
-            }
-        }
-    }
-
-    /// Makes one attempt at once, and one after each of the delays.
-    ///
-    /// Their connections are not watched. A running broker with too many connections closes each
-    /// new one, and the attempts would never end.
-    async fn probe_after_close(
-        &self,
-        broker_id: i32,
-        broker_epoch: i64,
-        delays_ms: impl Iterator<Item = u64>,
-    ) {
-        if matches!(self.probe(broker_id, broker_epoch).await, Probe::Decided) {
-            return;
-        }
-
-        for delay_ms in delays_ms {
-            sleep(Duration::from_millis(delay_ms)).await;
-            if matches!(self.probe(broker_id, broker_epoch).await, Probe::Decided) {
-                return;
+                Probe::Accepted(stream) if !has_seen_close => watched_connection = Some(stream),
+                Probe::Accepted(_) | Probe::Failed => {}
             }
         }
     }
@@ -280,8 +268,8 @@ impl ControllerHandle {
         };
 
         match connect(broker, self.inter_broker_listener.as_deref()).await {
-            Connection::Accepted(stream) => Probe::Undecided(Some(stream)),
-            Connection::Failed => Probe::Undecided(None),
+            Connection::Accepted(stream) => Probe::Accepted(stream),
+            Connection::Failed => Probe::Failed,
             Connection::Refused => {
                 self.suspect(broker_id, broker_epoch).await;
                 Probe::Decided
@@ -319,8 +307,18 @@ impl ControllerHandle {
 enum Probe {
     /// The broker has refused the connection, or needs no check any more.
     Decided,
-    /// The process may still be ending. Contains the connection if the broker has accepted it.
-    Undecided(Option<TcpStream>),
+    /// The broker has accepted the connection, but its process may be ending.
+    Accepted(TcpStream),
+    /// The attempt has timed out or failed with another error, which says nothing about the
+    /// process.
+    Failed,
+}
+
+/// Reason why [`sleep_unless_closed`] has returned.
+#[derive(PartialEq, Eq)]
+enum Wakeup {
+    DelayElapsed,
+    ConnectionClosed,
 }
 
 /// Result of an attempt to connect to a broker.
@@ -332,13 +330,23 @@ enum Connection {
     Failed,
 }
 
-/// Waits until the other side closes the connection; forever if there is none. Brokers send nothing
-/// before the first request.
-async fn closed(connection: Option<TcpStream>) {
-    match connection {
-        Some(connection) => drop(connection.readable().await),
-        None => std::future::pending().await,
+/// Sleeps for `delay`, or until the broker closes `connection`.
+async fn sleep_unless_closed(delay: Duration, connection: Option<TcpStream>) -> Wakeup {
+    let Some(connection) = connection else {
+        sleep(delay).await;
+        return Wakeup::DelayElapsed;
+    };
+
+    match timeout(delay, closed(connection)).await {
+        Ok(()) => Wakeup::ConnectionClosed,
+        Err(_elapsed) => Wakeup::DelayElapsed,
     }
+}
+
+/// Waits until the broker closes the connection. A broker sends nothing before the first request,
+/// so the connection becomes readable only when it is closed.
+async fn closed(connection: TcpStream) {
+    let _ = connection.readable().await;
 }
 
 /// Connects to the listener for connections between brokers. If it is unknown, all listeners are
@@ -394,7 +402,7 @@ mod tests {
             .await
             .unwrap();
         drop(port);
-        closed(Some(connection)).await;
+        closed(connection).await;
     }
 
     #[tokio::test]

@@ -35,12 +35,20 @@ pub(super) enum Event {
         oneshot::Sender<PartitionResponse>,
     ),
     /// A voter sends its endpoints and supported versions to the leader of this epoch.
-    UpdateVoter(i32, Voter, oneshot::Sender<PartitionResponse>),
+    UpdateVoter {
+        epoch: i32,
+        voter: Voter,
+        response_sender: oneshot::Sender<PartitionResponse>,
+    },
     /// Request to change the voters.
     ChangeVoters(VoterChange, oneshot::Sender<Result<(), Problem>>),
-    /// A follower has confirmed, in this leader epoch, that it has all records before this offset;
-    /// `None` if it has no log yet.
-    Confirmed(i32, ReplicaKey, Option<i64>),
+    /// A follower has fetched from this node while it was the leader of `epoch`.
+    Confirmed {
+        epoch: i32,
+        replica: ReplicaKey,
+        /// The follower has all records before this offset; `None` while it fetches a snapshot.
+        end_offset: Option<i64>,
+    },
 
     /// Response of the prospective voter with its supported `kraft.version` levels.
     Levels(ReplicaKey, Levels),
@@ -83,12 +91,31 @@ impl QuorumMember {
                 let response = self.end_quorum_epoch(&announcement, &preferred)?;
                 let _ = response_sender.send(response);
             }
-            Event::UpdateVoter(epoch, voter, response_sender) => {
+            Event::UpdateVoter {
+                epoch,
+                voter,
+                response_sender,
+            } => {
                 let response = self.update_voter(epoch, voter)?;
                 let _ = response_sender.send(response);
             }
             Event::ChangeVoters(voter_change, response_sender) => {
                 self.change_voters(voter_change, response_sender)?;
+            }
+            Event::Confirmed {
+                epoch,
+                replica,
+                end_offset,
+            } => {
+                // A fetch that was served in an earlier epoch confirms nothing.
+                if epoch != self.leader_epoch() {
+                    return Ok(());
+                }
+                let actions = match end_offset {
+                    Some(offset) => self.quorum.follower_fetched(now, replica, offset),
+                    None => self.quorum.follower_fetched_snapshot(now, replica),
+                };
+                self.perform(actions)?;
             }
 
             Event::Levels(key, levels) => self.handle_levels(key, levels)?,
@@ -97,19 +124,13 @@ impl QuorumMember {
                 let actions = self.quorum.call_completed(now, &call, response);
                 self.perform(actions)?;
             }
-
-            Event::Confirmed(epoch, replica, offset) if epoch == self.leader_epoch() => {
-                let actions = match offset {
-                    Some(offset) => self.quorum.follower_fetched(now, replica, offset),
-                    None => self.quorum.follower_fetched_snapshot(now, replica),
-                };
-                self.perform(actions)?;
-            }
-            // The fetch was served in an earlier epoch.
-            Event::Confirmed(..) => {}
             Event::Followed(outcome) => self.handle_outcome(outcome)?,
             Event::Registered(result) => self.handle_registered(result),
 
+            Event::Publish(publisher) => self.publish_to(publisher).map_err(|source| {
+                let path = self.metadata.log.dir().to_owned();
+                MetadataLogError::Io { path, source }
+            })?,
             Event::Resign => {
                 // The only voter has no successor, so it leads until it stops.
                 if !self.is_only_voter() {
@@ -117,35 +138,32 @@ impl QuorumMember {
                     self.perform(actions)?;
                 }
             }
-            Event::Publish(publisher) => self.publish_to(publisher).map_err(|source| {
-                let path = self.metadata.log.dir().to_owned();
-                MetadataLogError::Io { path, source }
-            })?,
         }
         Ok(())
     }
 
+    /// Handles an EndQuorumEpoch request. Its sender has either resigned, or only *offers* its
+    /// leadership because it has no file descriptors (see `descriptors`). An offer names no
+    /// preferred successors, and its sender leads until another voter is elected.
     fn end_quorum_epoch(
         &mut self,
         announcement: &LeaderAnnouncement,
         preferred: &[ReplicaKey],
     ) -> Result<PartitionResponse, OpenError> {
-        if !has_spare_descriptors() && preferred.is_empty() {
-            // A leader without file descriptors offers its leadership: it sends this request
-            // without preferred successors, and does not resign (see `descriptors`). This node has
-            // no file descriptors either, so it could not store a vote. It ignores the request, and
-            // keeps rejecting pre-votes. If the leader has really resigned, the fetch timeout
-            // starts an election.
+        // Without file descriptors, this node could not store a vote, so it ignores an offer. If
+        // the leader has in fact resigned, the fetch timeout starts an election.
+        let may_be_offer = preferred.is_empty();
+        if !has_spare_descriptors() && may_be_offer {
             return Ok(self.quorum.partition_response(ErrorCode::None));
         }
 
         let (response, actions) = self
             .quorum
             .end_quorum_epoch(self.now(), announcement, preferred);
-        if self.quorum.fetch_from() == FetchFrom::Nowhere {
-            // This node has stopped following, to elect a new leader. A leader that only offers its
-            // leadership still answers the fetch in flight. That response would make this node
-            // follow it again and end the pre-vote, so it must be ignored.
+        let has_stopped_following = self.quorum.fetch_from() == FetchFrom::Nowhere;
+        if has_stopped_following {
+            // Ignore the fetch in flight. After an offer, the leader still answers it, and that
+            // response would cancel the pre-vote of this node.
             self.following.restart();
         }
         self.perform(actions)?;

@@ -117,8 +117,8 @@ impl Following {
         self.is_fetching = false;
         self.is_leader_silent = false;
 
-        // If this node becomes the leader, it sends no further fetch, which would clear the
-        // backoff. `wait` would then return zero forever, and the thread would spin.
+        // The backoff is otherwise cleared only by the next fetch, and a leader sends none. With an
+        // expired backoff left in place, `wait` would return zero forever.
         self.not_before = None;
     }
 
@@ -243,21 +243,25 @@ impl QuorumMember {
     /// Returns the address for the next Fetch request: that of the leader, or of the next
     /// controller that may know the leader.
     fn fetch_target(&self) -> Option<Address> {
-        // A voter keeps fetching from a silent leader, because its fetch timeout starts an
-        // election. Two kinds of nodes cannot rely on that, and ask the other controllers for the
-        // new leader:
-        // - An observer is never a candidate.
-        // - A voter that has lost records (`lost_end`) is a candidate only with `may_give_up_lost`,
-        //   when its log may come from a backup. Even then it needs all voters, including the
-        //   silent one.
-        let starts_elections = self.quorum.is_voter() && self.quorum.lost_end().is_none();
-        let stays_with_leader = starts_elections || !self.following.is_leader_silent;
         match self.quorum.fetch_from() {
-            FetchFrom::Leader { address, .. } if stays_with_leader => return Some(address),
-            FetchFrom::Nowhere => return None,
-            _ => {}
+            FetchFrom::Nowhere => None,
+            FetchFrom::Leader { address, .. } if !self.must_search_for_leader() => Some(address),
+            _ => self.next_controller_address(),
         }
+    }
 
+    /// Returns whether this node has to ask the other controllers for a new leader, because the
+    /// known one does not respond.
+    fn must_search_for_leader(&self) -> bool {
+        // A voter normally keeps fetching from a silent leader until its fetch timeout starts an
+        // election. An observer cannot be elected. Neither can a voter that has lost records, at
+        // least not without the vote of the silent leader.
+        let can_replace_leader = self.quorum.is_voter() && self.quorum.lost_end().is_none();
+        self.following.is_leader_silent && !can_replace_leader
+    }
+
+    /// Returns the address of the controller that is asked for the leader next.
+    fn next_controller_address(&self) -> Option<Address> {
         let mut controllers = election::other_controllers(&self.options);
         controllers.extend(self.other_voter_addresses());
         // `max(1)` avoids a division by zero if no other controller is known.
@@ -316,12 +320,13 @@ impl QuorumMember {
     /// Handles a Fetch request that got no response.
     fn handle_failure(&mut self, sender: &Address, error: &PeerError) -> Result<(), OpenError> {
         self.following.switch_controller(error);
-        if error.is_refusal() {
-            self.following.pause(REFUSED_PAUSE);
-        }
+
+        // Two kinds of failures replace the usual backoff.
         if matches!(error, PeerError::Disconnected { .. }) {
             // Connect again immediately, to find out whether the process has ended.
             self.following.pause(Duration::ZERO);
+        } else if error.is_refusal() {
+            self.following.pause(REFUSED_PAUSE);
         }
 
         let is_leader = match self.quorum.fetch_from() {
@@ -367,14 +372,17 @@ impl QuorumMember {
             address: leader_endpoint.map(|(_, address)| address),
             vote_granted: false,
         };
-        let generation = self.following.generation;
+
+        // If the response changes the leader, its actions start a new generation.
+        let previous_generation = self.following.generation;
         let (is_from_leader, actions) = self.quorum.update_leader(self.now(), &response);
         self.perform(actions)?;
+        let has_leader_changed = self.following.generation != previous_generation;
 
         match partition.error {
             ErrorCode::None if is_from_leader => self.append_fetched(sender, partition),
-            // The response named a new leader, which receives the next request immediately.
-            _ if self.following.generation != generation => Ok(()),
+            // The new leader receives the next request without a backoff.
+            _ if has_leader_changed => Ok(()),
             // All controllers respond with this while no leader is elected.
             ErrorCode::NotLeaderOrFollower => {
                 self.following.fetch_from_next();

@@ -338,8 +338,12 @@ impl ControllerHandle {
         epoch: i32,
         voter: Voter,
     ) -> Result<PartitionResponse, ErrorCode> {
-        self.send_event(|response_sender| Event::UpdateVoter(epoch, voter, response_sender))
-            .await
+        self.send_event(|response_sender| Event::UpdateVoter {
+            epoch,
+            voter,
+            response_sender,
+        })
+        .await
     }
 
     /// Adds a controller to the voters. If `may_wait` is set, waits until the change is committed,

@@ -80,11 +80,16 @@ pub(super) struct QuorumMember {
     /// Queue of this thread, for the tasks that send its requests.
     pub(super) events: mpsc::Sender<Event>,
 
+    /// The leader and the election state of this node.
     known_leader: watch::Sender<KnownLeader>,
+    /// The leader to which requests can be sent; `None` while its id or address is unknown.
     pub(super) leader: watch::Sender<Option<Leader>>,
+    /// `None` until this node has all metadata that was committed when it started.
     caught_up: watch::Sender<Option<Arc<Image>>>,
-    /// Image at startup, from which the subscribers have been initialized.
+    /// The image from which the subscribers are initialized: the one with which this node has
+    /// caught up, and until then the one at the end of `open`.
     initial_image: Arc<Image>,
+    /// The latest image that all subscribers have applied.
     published: watch::Sender<Arc<Image>>,
     /// The publish thread; `None` until the subscribers are ready.
     publish_thread: Option<PublishThread>,
@@ -458,7 +463,7 @@ impl QuorumMember {
         }
 
         if may_change_leader || self.known_leader.borrow().state != self.quorum.state_name() {
-            self.publish_leader();
+            self.announce_leader();
         }
         Ok(())
     }
@@ -534,10 +539,11 @@ impl QuorumMember {
         active.serve(self.quorum.high_watermark());
         self.publish_committed();
 
-        // A new leader applies the records of earlier epochs together with its first proposal. The
-        // high watermark may be in the middle of that proposal, and nothing is applied then. The
-        // image is complete only once it has reached the current epoch.
-        if self.metadata.loaded.replay.image().epoch == self.leader_epoch() {
+        // The first proposal of a leader includes the records of earlier epochs, and is applied
+        // only when all of it is committed. Until then, the image may lack committed records.
+        let has_applied_first_proposal =
+            self.metadata.loaded.replay.image().epoch == self.leader_epoch();
+        if has_applied_first_proposal {
             self.signal_caught_up();
         }
         self.complete_change();
@@ -606,7 +612,7 @@ impl QuorumMember {
     }
 
     /// Makes the current leader and the state of this node visible to the handles.
-    pub(super) fn publish_leader(&mut self) {
+    pub(super) fn announce_leader(&mut self) {
         let PartitionResponse {
             epoch,
             leader_id,
@@ -614,14 +620,7 @@ impl QuorumMember {
             ..
         } = self.quorum.partition_response(ErrorCode::None);
 
-        if let Some(leader_id) = leader_id {
-            self.recent_leaders.insert(epoch, leader_id);
-        }
-        // A future leader has all committed records, so its predecessor is from this epoch or a
-        // later one.
-        let committed_epoch = self.metadata.loaded.replay.image().epoch;
-        self.recent_leaders
-            .retain(|epoch, _| *epoch >= committed_epoch);
+        self.update_recent_leaders(epoch, leader_id);
 
         // The broker of this node may also connect over the network, so the address is needed even
         // if this node is the leader.
@@ -647,6 +646,19 @@ impl QuorumMember {
             state: self.quorum.state_name(),
             voted_id: self.quorum.voted_id(),
         });
+    }
+
+    /// Records the leader of `epoch`, if it is known, and forgets the leaders that are too old.
+    fn update_recent_leaders(&mut self, epoch: i32, leader_id: Option<i32>) {
+        if let Some(leader_id) = leader_id {
+            self.recent_leaders.insert(epoch, leader_id);
+        }
+
+        // A leader from before the last committed record already has a successor, so it cannot be
+        // the direct predecessor of this node.
+        let committed_epoch = self.metadata.loaded.replay.image().epoch;
+        self.recent_leaders
+            .retain(|epoch, _| *epoch >= committed_epoch);
     }
 
     /// Returns whether this node is certain to be the only voter. It is not certain while its log
@@ -678,8 +690,12 @@ impl QuorumMember {
     fn confirmations(&self, epoch: i32) -> Confirmations {
         let events = self.events.clone();
         // If the queue is full, the event is dropped; the next fetch confirms the offset again.
-        Box::new(move |replica, offset| {
-            let _ = events.try_send(Event::Confirmed(epoch, replica, offset));
+        Box::new(move |replica, end_offset| {
+            let _ = events.try_send(Event::Confirmed {
+                epoch,
+                replica,
+                end_offset,
+            });
         })
     }
 
@@ -713,19 +729,19 @@ impl QuorumMember {
         let now_ms = self.options.clock.now_ms();
         let log = self.metadata.log.clone();
 
-        // On the only voter, a sync also commits the records.
-        let served = match &self.active {
+        let only_voter_log = match &self.active {
             Some(active) if self.is_only_voter() => Some(active.served().clone()),
             _ => None,
         };
 
         self.metadata.write_snapshot_if_due(now_ms, || {
             let end = log.sync()?;
-            // Advance the high watermark before the snapshot is written: a follower that loads a
-            // snapshot treats all of it as committed, and Apache Kafka nodes stop if they then
-            // receive a lower high watermark.
-            if let Some(served) = served {
-                served.advance(end, Some(end));
+
+            // On the only voter, the sync commits the records. Its followers must get that high
+            // watermark before the snapshot exists: they treat a whole snapshot as committed, and
+            // Apache Kafka nodes stop if they then receive a lower high watermark.
+            if let Some(leader_log) = only_voter_log {
+                leader_log.advance(end, Some(end));
             }
             Ok(end)
         });

@@ -1,13 +1,17 @@
 //! Changes of the voter set: a change that the consensus module allows is written to the log and
 //! takes effect at once.
 //!
-//! The request waits until the change is committed, but no longer than the timeout of a request to
-//! another controller. Before a voter is added, the leader requests the `kraft.version` levels that
-//! it supports. Only one change can be in progress.
+//! A change has up to three steps:
+//!
+//! 1. Before a voter is added, the leader requests the `kraft.version` levels that it supports.
+//! 2. The leader writes the new voter set to the log.
+//! 3. The leader responds when that record is committed.
+//!
+//! Between the steps, the change is stored as a `PendingChange`. Only one change can be pending,
+//! and no longer than the timeout of a request to another controller.
 //!
 //! The *consensus module* (`self.quorum`) is the Raft state machine. It validates a change and
-//! returns the new voter set; `perform` carries out its other actions. A `Problem` rejects one
-//! request, whereas an `OpenError` stops the controller.
+//! returns the new voter set; `perform` carries out its other actions.
 
 use std::time::{Duration, Instant};
 
@@ -42,21 +46,53 @@ pub(super) enum VoterChange {
     },
 }
 
+type ResponseSender = oneshot::Sender<Result<(), Problem>>;
+
 /// A voter change with a pending response.
 pub(super) struct PendingChange {
-    step: Step,
+    awaited: Awaited,
     deadline: Instant,
-    response_sender: oneshot::Sender<Result<(), Problem>>,
+    response_sender: ResponseSender,
 }
 
-enum Step {
-    /// Waiting for the new voter to return its supported versions.
-    AwaitingVersions {
-        voter: Voter,
-        waits_for_commit: bool,
-    },
-    /// The new voters have been written to the log at this offset.
-    Written(i64),
+/// What a pending change waits for.
+enum Awaited {
+    /// The response of the new voter with its supported levels.
+    Levels(NewVoter),
+    /// The commit of the voters record at this offset.
+    Commit { offset: i64 },
+}
+
+/// The contents of a [`VoterChange::Add`].
+struct NewVoter {
+    voter: Voter,
+    waits_for_commit: bool,
+}
+
+/// State of a change after a successful step.
+enum Progress {
+    Complete,
+    Waiting(Awaited),
+}
+
+/// Reason why a step of a change has failed.
+enum ChangeError {
+    /// The request gets this error, and the controller continues.
+    Rejected(Problem),
+    /// The controller stops.
+    Fatal(OpenError),
+}
+
+impl From<Problem> for ChangeError {
+    fn from(problem: Problem) -> Self {
+        Self::Rejected(problem)
+    }
+}
+
+impl From<OpenError> for ChangeError {
+    fn from(error: OpenError) -> Self {
+        Self::Fatal(error)
+    }
 }
 
 impl PendingChange {
@@ -65,16 +101,16 @@ impl PendingChange {
         self.deadline.saturating_duration_since(Instant::now())
     }
 
-    fn awaits_versions_of(&self, key: ReplicaKey) -> bool {
-        match &self.step {
-            Step::AwaitingVersions { voter, .. } => ReplicaKey::of(voter) == key,
-            Step::Written(_) => false,
+    fn awaits_levels_of(&self, key: ReplicaKey) -> bool {
+        match &self.awaited {
+            Awaited::Levels(new_voter) => ReplicaKey::of(&new_voter.voter) == key,
+            Awaited::Commit { .. } => false,
         }
     }
 
     fn is_committed(&self, high_watermark: Option<i64>) -> bool {
-        match (&self.step, high_watermark) {
-            (Step::Written(offset), Some(high_watermark)) => *offset < high_watermark,
+        match (&self.awaited, high_watermark) {
+            (Awaited::Commit { offset }, Some(high_watermark)) => *offset < high_watermark,
             _ => false,
         }
     }
@@ -87,106 +123,111 @@ impl QuorumMember {
         voter_change: VoterChange,
         response_sender: oneshot::Sender<Result<(), Problem>>,
     ) -> Result<(), OpenError> {
-        let first_step = match voter_change {
+        let progress = self.start_change(voter_change);
+        let deadline = Instant::now() + voter_connections::request_timeout(&self.options);
+        self.respond_or_wait(progress, deadline, response_sender)
+    }
+
+    /// Validates a change and runs its first step.
+    fn start_change(&mut self, voter_change: VoterChange) -> Result<Progress, ChangeError> {
+        match voter_change {
             VoterChange::Add {
                 voter,
                 waits_for_commit,
             } => {
-                let requested = self.request_voter_levels(&voter);
-                requested.map(|()| Step::AwaitingVersions {
+                self.request_voter_levels(&voter)?;
+                let new_voter = NewVoter {
                     voter,
                     waits_for_commit,
-                })
+                };
+                Ok(Progress::Waiting(Awaited::Levels(new_voter)))
             }
             VoterChange::Remove(key) => {
-                let voters = self.quorum.remove_voter(key);
-                self.write_change(None, voters)?.map(Step::Written)
+                self.check_no_change()?;
+                let voters = self.quorum.remove_voter(key)?;
+                let offset = self.write_voters(None, voters)?;
+                Ok(Progress::Waiting(Awaited::Commit { offset }))
             }
-            VoterChange::Upgrade { validate_only } => {
-                let voters = self.quorum.upgrade();
-                if validate_only {
-                    let _ = response_sender.send(voters.map(drop));
-                    return Ok(());
-                }
-                self.write_change(Some(VOTERS_IN_LOG), voters)?
-                    .map(Step::Written)
+            VoterChange::Upgrade {
+                validate_only: true,
+            } => {
+                self.quorum.upgrade()?;
+                Ok(Progress::Complete)
             }
-        };
-
-        match first_step {
-            Ok(step) => self.start_change(step, response_sender),
-            // The caller may have stopped waiting.
-            Err(problem) => drop(response_sender.send(Err(problem))),
-        }
-        Ok(())
-    }
-
-    /// Like [`Self::write_voters`], unless another change is pending or the consensus module has
-    /// rejected this one.
-    fn write_change(
-        &mut self,
-        kraft_version: Option<i16>,
-        voters: Result<Vec<Voter>, Problem>,
-    ) -> Result<Result<i64, Problem>, OpenError> {
-        match self.check_no_change().and(voters) {
-            Ok(voters) => self.write_voters(kraft_version, voters),
-            Err(problem) => Ok(Err(problem)),
+            VoterChange::Upgrade {
+                validate_only: false,
+            } => {
+                self.check_no_change()?;
+                let voters = self.quorum.upgrade()?;
+                let offset = self.write_voters(Some(VOTERS_IN_LOG), voters)?;
+                Ok(Progress::Waiting(Awaited::Commit { offset }))
+            }
         }
     }
 
-    fn start_change(&mut self, step: Step, response_sender: oneshot::Sender<Result<(), Problem>>) {
-        let deadline = Instant::now() + voter_connections::request_timeout(&self.options);
-        self.pending_change = Some(PendingChange {
-            step,
-            deadline,
-            response_sender,
-        });
-
-        // If only one voter remains, the change is already committed.
-        self.complete_change();
-    }
-
-    /// Handles the response of the prospective voter, or its failure.
+    /// Continues the addition of a voter with the levels that it has reported.
     pub(super) fn handle_levels(
         &mut self,
         key: ReplicaKey,
         levels: Levels,
     ) -> Result<(), OpenError> {
-        // The change may have timed out, and another one may have begun.
-        let awaiting = self
+        let change = self
             .pending_change
-            .take_if(|change| change.awaits_versions_of(key));
-        let Some(mut change) = awaiting else {
-            return Ok(());
-        };
-        let Step::AwaitingVersions {
-            voter,
-            waits_for_commit,
-        } = change.step
+            .take_if(|change| change.awaits_levels_of(key));
+        let Some(PendingChange {
+            awaited: Awaited::Levels(new_voter),
+            deadline,
+            response_sender,
+        }) = change
         else {
+            // The addition has ended meanwhile, for example with a timeout.
             return Ok(());
         };
 
-        let voters = levels.and_then(|kraft_versions| {
-            let voter = Voter {
-                kraft_versions,
-                ..voter
-            };
-            self.quorum.add_voter(self.now(), voter)
-        });
-        let written = match voters {
-            Ok(voters) => self.write_voters(None, voters)?,
-            Err(problem) => Err(problem),
-        };
+        let progress = self.write_new_voter(new_voter, levels);
+        self.respond_or_wait(progress, deadline, response_sender)
+    }
 
-        match written {
-            Ok(offset) if waits_for_commit => {
-                change.step = Step::Written(offset);
-                self.pending_change = Some(change);
+    /// Writes the voter set with the new voter, if the consensus module accepts it with `levels`.
+    fn write_new_voter(
+        &mut self,
+        new_voter: NewVoter,
+        levels: Levels,
+    ) -> Result<Progress, ChangeError> {
+        let voter = Voter {
+            kraft_versions: levels?,
+            ..new_voter.voter
+        };
+        let voters = self.quorum.add_voter(self.now(), voter)?;
+        let offset = self.write_voters(None, voters)?;
+
+        if new_voter.waits_for_commit {
+            Ok(Progress::Waiting(Awaited::Commit { offset }))
+        } else {
+            Ok(Progress::Complete)
+        }
+    }
+
+    /// Handles the result of a step: sends the response, or stores the change as pending.
+    fn respond_or_wait(
+        &mut self,
+        progress: Result<Progress, ChangeError>,
+        deadline: Instant,
+        response_sender: ResponseSender,
+    ) -> Result<(), OpenError> {
+        match progress {
+            Ok(Progress::Waiting(awaited)) => {
+                self.pending_change = Some(PendingChange {
+                    awaited,
+                    deadline,
+                    response_sender,
+                });
+                // If only one voter remains, the change is already committed.
                 self.complete_change();
             }
-            // The caller may have stopped waiting.
-            result => drop(change.response_sender.send(result.map(drop))),
+            Ok(Progress::Complete) => respond(response_sender, Ok(())),
+            Err(ChangeError::Rejected(problem)) => respond(response_sender, Err(problem)),
+            Err(ChangeError::Fatal(error)) => return Err(error),
         }
         Ok(())
     }
@@ -213,8 +254,7 @@ impl QuorumMember {
     /// Sends the response to the pending voter change, if there is one.
     pub(super) fn end_change(&mut self, result: Result<(), Problem>) {
         if let Some(change) = self.pending_change.take() {
-            // The caller may have stopped waiting.
-            let _ = change.response_sender.send(result);
+            respond(change.response_sender, result);
         }
     }
 
@@ -271,25 +311,26 @@ impl QuorumMember {
         };
         self.perform(actions)?;
 
-        let mut error = ErrorCode::None;
-        if let Some(voters) = voters_to_write
-            && let Err(problem) = self.write_voters(None, voters)?
-        {
-            error = problem.code;
-        }
+        let Some(voters) = voters_to_write else {
+            return Ok(self.quorum.partition_response_to(id, ErrorCode::None));
+        };
+        let error = match self.write_voters(None, voters) {
+            Ok(_offset) => ErrorCode::None,
+            Err(ChangeError::Rejected(problem)) => problem.code,
+            Err(ChangeError::Fatal(error)) => return Err(error),
+        };
         Ok(self.quorum.partition_response_to(id, error))
     }
 
     /// Writes the voters, preceded by the `kraft.version` if it changes. Returns the offset of the
-    /// voters record. The inner error is the response to the request; the outer one stops the
-    /// controller.
+    /// voters record.
     fn write_voters(
         &mut self,
         kraft_version: Option<i16>,
         voters: Vec<Voter>,
-    ) -> Result<Result<i64, Problem>, OpenError> {
+    ) -> Result<i64, ChangeError> {
         let Some(active) = &mut self.active else {
-            return Ok(Err(not_leader()));
+            return Err(ChangeError::Rejected(not_leader()));
         };
 
         let mut records = Vec::new();
@@ -297,7 +338,9 @@ impl QuorumMember {
             records.push(ControlRecord::KRaftVersion(version));
         }
         records.push(ControlRecord::KRaftVoters(control_voters(&voters)));
-        let mut offset = active.append_control(&records, self.options.clock.now_ms())?;
+        let mut offset = active
+            .append_control(&records, self.options.clock.now_ms())
+            .map_err(OpenError::Log)?;
 
         if let Some(version) = kraft_version {
             self.quorum.kraft_version_appended(offset, version);
@@ -316,9 +359,14 @@ impl QuorumMember {
         let actions = self.sync()?;
         self.perform(actions)?;
 
-        self.publish_leader();
-        Ok(Ok(offset))
+        self.announce_leader();
+        Ok(offset)
     }
+}
+
+fn respond(response_sender: ResponseSender, result: Result<(), Problem>) {
+    // The caller may have stopped waiting.
+    let _ = response_sender.send(result);
 }
 
 pub(super) fn voter_ids(voters: &[Voter]) -> Vec<i32> {

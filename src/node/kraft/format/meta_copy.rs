@@ -51,11 +51,12 @@ pub fn save(dir: &Path) {
 pub fn check_against_copies(config: &BrokerConfig) -> Result<(), StorageError> {
     directories(config)
         .into_iter()
-        .try_for_each(|dir| check_against_copy(config, dir))
+        .try_for_each(|dir| fail_if_restorable(config, dir))
 }
 
-/// Ignores the copy of another node, because a directory may be cloned for a new node.
-fn check_against_copy(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
+/// Fails with a `cp` command if the file in `dir` is invalid and its copy can replace it. The copy
+/// of another node does not count, because a directory may be cloned for a new node.
+fn fail_if_restorable(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
     let Some(error) = content_error(dir) else {
         return Ok(());
     };
@@ -93,7 +94,7 @@ pub fn data_dir_errors(config: &BrokerConfig) -> Vec<StorageError> {
 
 /// Fails with the command that repairs the file in `dir`, if it is damaged. Blocks.
 pub fn check(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
-    check_against_copy(config, dir)?;
+    fail_if_restorable(config, dir)?;
     let Some(error) = content_error(dir) else {
         return Ok(());
     };
@@ -165,19 +166,23 @@ fn previous_directory_id(
     dir: &PathBuf,
     damaged_count: usize,
 ) -> Option<Uuid> {
-    // The registration of the broker lists its directory ids without their paths.
-    let broker = image.brokers.get(&config.node_id);
-    let mut unused_ids = broker
-        .map(|broker| broker.directories.clone())
-        .unwrap_or_default();
-    unused_ids.retain(|id| intact_files(config).all(|meta| meta.directory_id != *id));
+    // A voter is identified by the id of its metadata log directory.
+    if *dir == config.metadata_log_dir
+        && let Some(voter) = image.voters.iter().find(|voter| voter.id == config.node_id)
+    {
+        return Some(voter.directory_id);
+    }
 
-    let voter = image.voters.iter().find(|voter| voter.id == config.node_id);
-    match (voter, unused_ids.as_slice()) {
-        // A voter is identified by the id of its metadata log directory.
-        (Some(voter), _) if *dir == config.metadata_log_dir => Some(voter.directory_id),
-        // The only unused id belongs to the only damaged log directory.
-        (_, [id]) if damaged_count == 1 && config.log_dirs.contains(dir) => Some(*id),
+    // The registration of a broker lists the ids of its log directories, but not their paths. An id
+    // can only be assigned by elimination: one directory is damaged, and one id is in no intact
+    // file.
+    if damaged_count != 1 || !config.log_dirs.contains(dir) {
+        return None;
+    }
+    let mut unused_ids = image.brokers.get(&config.node_id)?.directories.clone();
+    unused_ids.retain(|id| intact_files(config).all(|meta| meta.directory_id != *id));
+    match unused_ids.as_slice() {
+        [id] => Some(*id),
         _ => None,
     }
 }

@@ -68,51 +68,58 @@ impl MetadataLog {
     /// Returns the bootstrap records that a non-empty log lacks. Empty unless the log starts
     /// without feature levels.
     pub fn missing_bootstrap_records(&self) -> Result<Vec<Record>, MetadataLogError> {
-        let mut missing = self.retry(|| self.first_snapshot())?.records;
-        if missing.is_empty() || !self.begins_without_levels()? {
+        let mut records = self.retry(|| self.first_snapshot())?.records;
+        if records.is_empty() || !self.begins_without_levels()? {
             return Ok(Vec::new());
         }
 
-        // Remove each subject that the log sets. The remaining ones are missing.
-        let mut subjects: HashSet<Subject> = missing.iter().filter_map(Subject::of).collect();
+        let missing = self.subjects_not_in_log(&records)?;
+        records
+            .retain(|record| Subject::of(record).is_some_and(|subject| missing.contains(&subject)));
+        Ok(records)
+    }
+
+    /// Returns the subjects of `records` for which the log has no record.
+    fn subjects_not_in_log(
+        &self,
+        records: &[Record],
+    ) -> Result<HashSet<Subject>, MetadataLogError> {
+        let mut unseen: HashSet<Subject> = records.iter().filter_map(Subject::of).collect();
         self.for_each_record(|record| {
             if let Some(subject) = Subject::of(record) {
-                subjects.remove(&subject);
+                unseen.remove(&subject);
             }
-            if subjects.is_empty() {
+            if unseen.is_empty() {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
             }
         })?;
-
-        missing.retain(|record| {
-            Subject::of(record).is_some_and(|subject| subjects.contains(&subject))
-        });
-        Ok(missing)
+        Ok(unseen)
     }
 
     /// Returns whether the log has records, and the first of them is not a feature level.
     pub(super) fn begins_without_levels(&self) -> Result<bool, MetadataLogError> {
-        // The first records are deleted. A later snapshot replaces them, and contains the feature
+        // If the start of the log has been deleted, the snapshot that replaces it has the feature
         // levels.
         if self.log().log_start_offset() > 0 {
             return Ok(false);
         }
 
-        let mut has_other_first = false;
+        let mut lacks_levels = false;
         self.for_each_record(|record| match record {
             // These can precede the feature levels in a correct log, because the bootstrap records
             // may be written as a transaction, which may be aborted and repeated.
             Record::NoOp(_) | Record::BeginTransaction(_) | Record::AbortTransaction(_) => {
                 ControlFlow::Continue(())
             }
+            Record::FeatureLevel(_) => ControlFlow::Break(()),
             _ => {
-                has_other_first = !matches!(record, Record::FeatureLevel(_));
+                lacks_levels = true;
                 ControlFlow::Break(())
             }
         })?;
-        Ok(has_other_first)
+        Ok(lacks_levels)
     }
 
     /// Refuses bootstrap records with levels that this build does not support, before anything is

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use ottla_config::BrokerConfig;
-use ottla_metadata::{Delta, Image, Replay};
+use ottla_metadata::{Delta, Image, Record, Replay};
 use tracing::{debug, error, info};
 
 use super::history::is_unrelated;
@@ -82,8 +82,7 @@ impl CommittedMetadata {
         self.committed_at_start.max(self.offset() + 1)
     }
 
-    /// Returns whether the log has never contained any records. Only then is a controller with
-    /// another cluster id treated as a configuration error of this node.
+    /// Returns whether the log has never contained any records.
     pub fn is_new(&self) -> bool {
         self.log.log().log_end_offset() == 0
     }
@@ -128,9 +127,9 @@ impl CommittedMetadata {
     /// Writes the file `committed-offset`. A failure is not fatal, and the next commit repeats the
     /// write.
     fn store_committed_end(&self, durability: Durability) {
-        // A node stops if the leader lacks records before this offset. An idle log keeps growing by
-        // NoOpRecords, so a quorum that was restored from a slightly older backup would always lack
-        // some. The offset therefore excludes the NoOpRecords at the end.
+        // The stored offset excludes trailing NoOpRecords. An idle log keeps growing by them, so
+        // even a recent backup lacks some. If they counted, this node would stop with
+        // `OtherHistory` after every restore of the quorum.
         let end = self.loaded.replay.changes_end();
         if end.end_offset < self.committed_at_start {
             // The node is still applying the records of its previous run.
@@ -155,30 +154,41 @@ impl CommittedMetadata {
     }
 
     /// Fails if a fetched snapshot conflicts with the metadata that this node has committed: it
-    /// ends before the committed records, or it is *unrelated*. An unrelated snapshot has none of
-    /// this node's topics and lacks its registration.
+    /// ends before the committed records, or it comes from another log.
     fn check_snapshot(&self, id: SnapshotId) -> Result<(), MetadataLogError> {
         let committed = self.committed_end();
-
-        // Replay the whole log, because committed records are not yet applied after a restart. If
-        // that fails, use the loaded state: the snapshot may repair the damaged log.
-        let whole_log = self.log.read_to_end(&self.loaded);
-        let local_image = whole_log.as_ref().unwrap_or(&self.loaded).replay.image();
-
-        let mut all_batches_unrelated = true;
-        let read = self.log.retry(|| {
-            snapshot_file::read_batches(&self.log.snapshot_part(id), |records| {
-                all_batches_unrelated &= is_unrelated(local_image, &records, self.node_id);
-                Ok::<_, SnapshotError>(())
-            })
-        });
-        // An unreadable snapshot is reported later, when it is installed.
-        let has_other_history = read.is_ok() && all_batches_unrelated;
-
-        if id.end_offset < committed || has_other_history {
+        if self.is_snapshot_unrelated(id) || id.end_offset < committed {
             return Err(MetadataLogError::OtherHistory { committed });
         }
         Ok(())
+    }
+
+    /// Returns whether a fetched snapshot has none of this node's topics and lacks its
+    /// registration.
+    fn is_snapshot_unrelated(&self, id: SnapshotId) -> bool {
+        // The comparison uses the whole log, because committed records are not yet applied after a
+        // restart.
+        let whole_log = self.log.read_to_end(&self.loaded);
+        let local_image = match &whole_log {
+            Ok(loaded) => loaded.replay.image(),
+            // The log may be damaged, and the snapshot would then repair it.
+            Err(_) => self.loaded.replay.image(),
+        };
+
+        let path = self.log.snapshot_part(id);
+        let mut has_related_batch = false;
+        let mut compare_batch = |records: Vec<Record>| -> Result<(), SnapshotError> {
+            if !is_unrelated(local_image, &records, self.node_id) {
+                has_related_batch = true;
+            }
+            Ok(())
+        };
+        let read = self
+            .log
+            .retry(|| snapshot_file::read_batches(&path, &mut compare_batch));
+
+        // An unreadable snapshot is reported later, when it is installed.
+        read.is_ok() && !has_related_batch
     }
 
     /// Replaces the state with a fetched snapshot and returns the changes.
@@ -250,7 +260,7 @@ mod tests {
     };
 
     #[test]
-    fn a_topic_of_a_snapshot_that_is_deleted_next_is_news() {
+    fn a_deletion_directly_after_a_snapshot_is_reported() {
         let dir = tempfile::tempdir().unwrap();
         let log = test_dirs::open(dir.path()).open_metadata_log(Arc::default(), 0);
         let (log, loaded) = MetadataLog::open_to_follow(log.unwrap()).unwrap();

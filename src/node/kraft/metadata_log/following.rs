@@ -24,14 +24,15 @@ impl MetadataLog {
         let this = Self::of(log);
         let mut loaded = this.load_snapshot()?;
 
+        // The node may have stopped after it had fetched a snapshot, but before it had truncated
+        // the log. The log then ends before the snapshot, or in an earlier epoch than the snapshot.
+        // In the second case, any records after the snapshot were never committed.
         let snapshot_end = loaded.replay.image().offset + 1;
-        let is_of_earlier_epoch = this
-            .log()
-            .latest_epoch()
-            .is_some_and(|epoch| epoch < loaded.epoch);
-        if this.log().log_end_offset() < snapshot_end || is_of_earlier_epoch {
-            // The node stopped after it had fetched the snapshot, but before it had truncated the
-            // log. Records of an earlier epoch after the end of the snapshot were never committed.
+        let snapshot_epoch = loaded.epoch;
+        let log_epoch = this.log().latest_epoch();
+        let ends_before_snapshot = this.log().log_end_offset() < snapshot_end;
+        let is_of_earlier_epoch = log_epoch.is_some_and(|epoch| epoch < snapshot_epoch);
+        if ends_before_snapshot || is_of_earlier_epoch {
             this.log().truncate_fully_and_start_at(snapshot_end)?;
         }
 
@@ -51,8 +52,8 @@ impl MetadataLog {
         self.log().latest_epoch().unwrap_or(0).max(applied)
     }
 
-    /// Appends records that were fetched from the end offset of this log. If a write fails after
-    /// the first one, the next fetch requests the remaining batches again.
+    /// Appends records that were fetched from the end offset of this log. If only the first batches
+    /// can be written, the next fetch requests the others again.
     pub fn append_fetched(
         &self,
         records: &[u8],
@@ -205,13 +206,41 @@ mod tests {
         );
     }
 
-    /// A disk that is full for one write, after this number of successful ones.
-    struct FullOnce(AtomicUsize);
+    /// A disk that is full for one write.
+    struct FullOnce {
+        /// Index of the write that fails.
+        failing_write: AtomicUsize,
+        write_count: AtomicUsize,
+    }
+
+    impl FullOnce {
+        fn disarmed() -> Self {
+            Self {
+                failing_write: AtomicUsize::new(usize::MAX),
+                write_count: AtomicUsize::new(0),
+            }
+        }
+
+        /// Lets this number of writes succeed from now on, and the next one fail.
+        fn fail_after(&self, successful_writes: usize) {
+            self.write_count.store(0, Ordering::SeqCst);
+            self.failing_write
+                .store(successful_writes, Ordering::SeqCst);
+        }
+
+        fn has_failed(&self) -> bool {
+            self.write_count.load(Ordering::SeqCst) > self.failing_write.load(Ordering::SeqCst)
+        }
+    }
 
     impl Faults for FullOnce {
         fn before(&self, op: DiskOp, path: &Path) -> std::io::Result<()> {
-            let is_counted = op == DiskOp::Write && !path.ends_with(RESERVE_FILE);
-            if is_counted && self.0.fetch_sub(1, Ordering::SeqCst) == 0 {
+            if op != DiskOp::Write || path.ends_with(RESERVE_FILE) {
+                return Ok(());
+            }
+
+            let index = self.write_count.fetch_add(1, Ordering::SeqCst);
+            if index == self.failing_write.load(Ordering::SeqCst) {
                 return Err(std::io::ErrorKind::StorageFull.into());
             }
             Ok(())
@@ -220,15 +249,16 @@ mod tests {
 
     #[test]
     fn followers_repeat_writes_that_fail_on_a_full_disk() {
+        // Each iteration fails one write later, until the scenario has no further write.
         for successful in 0.. {
             let dir = tempfile::tempdir().unwrap();
-            let full = Arc::new(FullOnce(AtomicUsize::new(usize::MAX)));
+            let full = Arc::new(FullOnce::disarmed());
             let dirs =
                 test_dirs::open_on(&[dir.path()], |path| Disk::with_faults(path, full.clone()));
             let log = MetadataLog::of(dirs.open_metadata_log(Arc::default(), 0).unwrap());
             log.fill_reserve();
 
-            full.0.store(successful, Ordering::SeqCst);
+            full.fail_after(successful);
             let state = QuorumState::unattached(None);
             log.write_quorum_state(&state).unwrap();
             for _fetch in 0..2 {
@@ -241,8 +271,7 @@ mod tests {
             assert_eq!(fs::read(log.dir().join(LOG)).unwrap(), golden(LOG));
             assert_eq!(QuorumState::read(log.dir()).unwrap(), Some(state));
 
-            let has_failed = full.0.load(Ordering::SeqCst) > successful;
-            if !has_failed {
+            if !full.has_failed() {
                 assert!(successful > 3);
                 return;
             }

@@ -51,8 +51,8 @@ impl StoredMetadata {
         }
 
         let image = loaded.replay.image();
-        // A log normally begins with its feature levels. One that has brokers but no levels is not
-        // new either.
+        // A log normally begins with its feature levels. Logs of early Ottla builds lack them (see
+        // `bootstrap`), so a registered broker also shows that the log has records.
         let is_new = image.features.is_empty() && image.brokers.is_empty();
         if is_new {
             MetadataLog::check_levels(&dir, &bootstrap)?;
@@ -198,27 +198,33 @@ impl IntactBatches {
     pub fn next_batch(&mut self) -> io::Result<Option<BatchHeader>> {
         let mut skipped_bytes = 0;
         while self.remaining_bytes >= HEADER_BYTES as u64 {
-            // The search tries every byte position, so the base offset is used to reject most false
-            // headers without computing a checksum:
-            // - If no bytes were skipped, the batch must begin exactly at `next_offset`.
-            // - Otherwise the skipped bytes held at least one record, and at most one record per
-            //   byte.
-            //
-            // The lower bound also rejects a batch whose base offset the damage has zeroed.
-            let offset_min = self.next_offset.saturating_add(skipped_bytes.min(1));
-            let offset_max = self.next_offset.saturating_add(skipped_bytes);
-            if let Some(header) = self.read_candidate(offset_min..=offset_max)? {
+            let base_offsets = self.plausible_base_offsets(skipped_bytes);
+            if let Some(header) = self.read_candidate(base_offsets)? {
                 self.remaining_bytes -= self.batch.len() as u64;
                 self.next_offset = header.next_offset();
                 return Ok(Some(header));
             }
 
-            // No intact batch starts here. Try again one byte after the start of this attempt.
-            self.file.seek_relative(1 - self.batch.len() as i64)?;
+            // No intact batch starts here. Go back over the bytes that this attempt has read into
+            // `batch`, except for the first one, which is skipped.
+            let rewind_bytes = self.batch.len() as i64 - 1;
+            self.file.seek_relative(-rewind_bytes)?;
             self.remaining_bytes -= 1;
             skipped_bytes += 1;
         }
         Ok(None)
+    }
+
+    /// Returns the base offsets that the next batch can have after `skipped_bytes` of damage. The
+    /// search tries every byte position, and this rejects most false headers without a checksum.
+    fn plausible_base_offsets(&self, skipped_bytes: i64) -> RangeInclusive<i64> {
+        if skipped_bytes == 0 {
+            return self.next_offset..=self.next_offset;
+        }
+
+        // The skipped bytes held at least one record, and at most one record per byte. The lower
+        // bound also rejects a batch whose base offset the damage has zeroed.
+        self.next_offset.saturating_add(1)..=self.next_offset.saturating_add(skipped_bytes)
     }
 
     /// Reads the bytes at the current position into `batch`. Returns their header if they are an

@@ -323,7 +323,7 @@ impl LeaderLog {
             ..
         } = *self.limits.borrow();
 
-        let result = match self.find_divergence(request.offset, request.last_epoch)? {
+        let result = match self.divergence_or_snapshot(request.offset, request.last_epoch)? {
             Some(result) => result,
             None => {
                 let records = self.read(request.offset, request.max_bytes, durable_end)?;
@@ -340,7 +340,7 @@ impl LeaderLog {
 
     /// Returns where the follower has to continue if it cannot continue at its offset: a diverging
     /// epoch or a snapshot.
-    fn find_divergence(
+    fn divergence_or_snapshot(
         &self,
         offset: i64,
         last_epoch: i32,
@@ -377,10 +377,9 @@ impl LeaderLog {
         // The snapshot with end offset 0 only has the bootstrap records.
         snapshots.retain(|(id, _)| id.end_offset > 0);
 
-        // A follower can continue at the log start only if its epoch there is right. The record
-        // before the log start is deleted, so only a snapshot that ends there can confirm the
-        // epoch. That need not be the oldest snapshot: after this node has installed a fetched
-        // snapshot, its older snapshots end before the log start.
+        // A follower can continue at the log start only if its last epoch matches this log. The
+        // record before the log start is deleted, so the epoch is compared with that of a snapshot
+        // that ends there.
         let position = SnapshotId {
             end_offset: offset,
             epoch: last_epoch,
@@ -413,16 +412,21 @@ impl LeaderLog {
             // Unreadable bytes count as damage.
             Err(
                 MetadataLogError::Read(ReadError::Corrupt { .. }) | MetadataLogError::Io { .. },
-            ) => Bytes::new(),
+            ) => return Err(self.report_damage(offset)),
             Err(error) => return Err(error),
         };
 
-        let intact_bytes = self.intact_batches_bytes(&bytes, offset..bound);
-        if intact_bytes == 0 {
-            self.damage.record(offset);
-            return Err(MetadataLogError::NeedsSnapshot { offset });
+        let intact_len = self.intact_prefix_len(&bytes, offset..bound);
+        if intact_len == 0 {
+            return Err(self.report_damage(offset));
         }
-        Ok(bytes.slice(..intact_bytes))
+        Ok(bytes.slice(..intact_len))
+    }
+
+    /// Records damage at `offset` for the controller thread, and returns the error for the fetch.
+    fn report_damage(&self, offset: i64) -> MetadataLogError {
+        self.damage.record(offset);
+        MetadataLogError::NeedsSnapshot { offset }
     }
 
     fn read_unverified(&self, offset: i64, max_bytes: usize) -> Result<Vec<u8>, MetadataLogError> {
@@ -434,28 +438,32 @@ impl LeaderLog {
         }
     }
 
-    /// Returns the total size of the consecutive intact batches at the start of `offsets`.
-    fn intact_batches_bytes(&self, bytes: &[u8], offsets: Range<i64>) -> usize {
-        let mut intact_bytes = 0;
+    /// Returns the length of the consecutive intact batches at the start of `bytes`, which was read
+    /// for `offsets`. The checksum covers neither the base offset nor the leader epoch, so both are
+    /// compared with the expected values.
+    fn intact_prefix_len(&self, bytes: &[u8], offsets: Range<i64>) -> usize {
+        let mut prefix_len = 0;
         let mut offset = offsets.start;
         while offset < offsets.end
-            && let Some(header) = bytes.get(intact_bytes..).and_then(first_intact_batch)
+            && let Some(header) = bytes.get(prefix_len..).and_then(first_intact_batch)
         {
-            // The checksum covers neither the base offset nor the leader epoch, so both are
-            // compared with the expected values. The first batch may begin before `offset`, because
-            // a client that only reads the log can fetch from the middle of a batch.
-            let is_first = intact_bytes == 0;
-            let has_valid_base =
-                header.base_offset == offset || (is_first && header.base_offset < offset);
-            let contains_offset = has_valid_base && header.next_offset() > offset;
-            if !contains_offset || self.log.epoch_of(offset) != Some(header.leader_epoch) {
+            if !(header.base_offset..header.next_offset()).contains(&offset) {
+                break;
+            }
+            // Only the first batch may begin before `offset`, because a client that only reads the
+            // log can fetch from the middle of a batch.
+            let is_first = prefix_len == 0;
+            if !is_first && header.base_offset != offset {
+                break;
+            }
+            if self.log.epoch_of(offset) != Some(header.leader_epoch) {
                 break;
             }
 
-            intact_bytes += header.size_bytes();
+            prefix_len += header.size_bytes();
             offset = header.next_offset();
         }
-        intact_bytes
+        prefix_len
     }
 }
 

@@ -23,8 +23,8 @@ pub(super) const SYNCED: &str = "synced-offset";
 /// End of the log before damaged records were removed. The file exists until the controller has
 /// fetched them again.
 pub(super) const LOST: &str = "lost-offset";
-/// Optional second line of [`LOST`]: the records were only missing from the end of the log, as in a
-/// backup of a running node.
+/// Optional second line of [`LOST`], which marks an *early end*: the last records of the log were
+/// missing, but no bytes were damaged. A backup of a running node looks like this.
 const ENDS_EARLY: &str = "ends-early\n";
 
 /// Returns the position in the file `name`; `None` if the file is missing or damaged.
@@ -53,12 +53,12 @@ pub(super) fn replace(
     doubled_file::replace(disk, &dir.join(name), line(position).as_bytes())
 }
 
-/// Returns whether [`LOST`] was written by [`replace_with_early_end`].
+/// Returns whether the file [`LOST`] exists and has the line [`ENDS_EARLY`].
 pub(super) fn has_early_end(dir: &Path) -> bool {
     doubled_file::read(&dir.join(LOST)).is_some_and(|bytes| bytes.ends_with(ENDS_EARLY.as_bytes()))
 }
 
-/// Writes [`LOST`] like [`replace`], for a log that only ends early.
+/// Atomically writes `lost_end` and the line [`ENDS_EARLY`] to the file [`LOST`], and syncs it.
 pub(super) fn replace_with_early_end(
     disk: &Disk,
     dir: &Path,

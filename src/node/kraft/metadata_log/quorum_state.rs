@@ -98,7 +98,7 @@ impl QuorumState {
     /// Returns the state to continue with, from the file and its copy. `log_epoch` is the epoch of
     /// the last record in the log. `may_vote` is set for a controller. Fails if the file is damaged
     /// and there is no current copy.
-    pub(super) fn restored(
+    pub(super) fn recover(
         dir: &Path,
         log_epoch: i32,
         may_vote: bool,
@@ -107,28 +107,26 @@ impl QuorumState {
         // a later epoch than the copy, which is then outdated.
         let copy = Self::read_copy(dir).filter(|copy| copy.leader_epoch >= log_epoch);
 
-        // The copy can replace damaged contents, but does not hide an I/O error.
-        let file = match Self::read(dir) {
-            Err(error @ QuorumStateError::Io { .. }) => return Err(error),
-            file => file,
-        };
         let Some(copy) = copy else {
-            return file;
+            return Self::read(dir);
         };
 
-        // If a valid file differs from its copy, either it is damaged, or Apache Kafka has written
-        // it. The vote in its epoch is then uncertain.
-        if may_vote
-            && let Ok(Some(file)) = file
-            && file != copy
-            && file.leader_epoch >= copy.leader_epoch
-        {
+        // The copy is written before the file, so it has every state that Ottla has acted on. It
+        // replaces a missing or invalid file, but does not hide an I/O error.
+        let file = match Self::read(dir) {
+            Ok(Some(file)) => file,
+            Ok(None) | Err(QuorumStateError::Content { .. }) => return Ok(Some(copy)),
+            Err(error @ QuorumStateError::Io { .. }) => return Err(error),
+        };
+
+        // A crash between the two writes can leave the file in an earlier epoch. After any other
+        // difference, the file may be damaged or written by Apache Kafka, so it is unknown whether
+        // this node has voted in its epoch.
+        let is_vote_uncertain = file != copy && file.leader_epoch >= copy.leader_epoch;
+        if may_vote && is_vote_uncertain {
             let state = Self::abstaining(file.leader_epoch, copy.static_voters);
             return Ok(Some(state));
         }
-
-        // The file is equal, missing, invalid or from an earlier epoch, or this node never votes.
-        // The copy is written first, so it has every state that Ottla has acted on.
         Ok(Some(copy))
     }
 

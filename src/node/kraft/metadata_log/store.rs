@@ -37,6 +37,9 @@ use super::snapshot_file::{self, Quorum, SnapshotError, SnapshotId};
 
 /// Size of one read while the log is replayed or searched.
 const READ_BYTES: usize = 1 << 20;
+/// Most bytes of a segment that are read into memory at once, whatever size was requested. This is
+/// enough for the largest batch, so that each read makes progress.
+const SLICE_BYTES_MAX: usize = BATCH_BYTES_MAX;
 /// Highest level of `metadata.version` that this build supports.
 const LATEST_LEVEL: i16 = MetadataVersion::LATEST.0;
 
@@ -251,6 +254,18 @@ pub struct MetadataLog {
 }
 
 impl MetadataLog {
+    /// Wraps an open log without reading it.
+    pub(super) fn of(log: Arc<Log>) -> Self {
+        let dir = log.path();
+        Self {
+            log,
+            dir,
+            resources: Arc::default(),
+            served_damage: Arc::new(ServedDamage::none()),
+            meters: Arc::new(RaftMeters::new()),
+        }
+    }
+
     /// Reads the newest snapshot and the log after it.
     pub fn open(log: Arc<Log>) -> Result<(Self, Loaded), MetadataLogError> {
         let (this, at_snapshot) = Self::open_to_follow(log)?;
@@ -319,18 +334,6 @@ impl MetadataLog {
             first_offset: range.first_offset,
             next_offset: range.next_offset,
         })
-    }
-
-    /// Wraps an open log without reading it.
-    pub(super) fn of(log: Arc<Log>) -> Self {
-        let dir = log.path();
-        Self {
-            log,
-            dir,
-            resources: Arc::default(),
-            served_damage: Arc::new(ServedDamage::none()),
-            meters: Arc::new(RaftMeters::new()),
-        }
     }
 
     pub fn log(&self) -> &Arc<Log> {
@@ -451,29 +454,34 @@ impl MetadataLog {
             return Err(MetadataLogError::NoSnapshot { log_start, dir });
         }
 
-        let mut loaded = Loaded::empty();
-        let Some((id, path)) = newest else {
-            return Ok(loaded);
-        };
+        match newest {
+            Some((id, path)) => self.load_snapshot_file(id, &path),
+            None => Ok(Loaded::empty()),
+        }
+    }
 
+    /// Returns the state in one snapshot.
+    fn load_snapshot_file(&self, id: SnapshotId, path: &Path) -> Result<Loaded, MetadataLogError> {
         let is_newly_formatted = self.log.log_end_offset() == 0 && id.end_offset == 0;
         if is_newly_formatted {
-            Self::check_levels(&self.dir, &snapshot_file::read(&path)?.records)?;
+            Self::check_levels(&self.dir, &snapshot_file::read(path)?.records)?;
         }
 
         // The snapshot with end offset 0 only contains bootstrap records: the initial feature
         // levels and SCRAM users. The first leader appends them to the log, so they are not applied
         // here. The exception is a log that begins without feature levels, for which this snapshot
         // is their only source (see `bootstrap`).
-        let is_metadata = id.end_offset > 0 || self.begins_without_levels()?;
+        let applies_records = id.end_offset > 0 || self.begins_without_levels()?;
+
+        let mut loaded = Loaded::empty();
         let last_offset = id.end_offset - 1;
-        let snapshot = snapshot_file::read_batches(&path, |records| {
-            if !is_metadata {
-                return Ok(());
+        let snapshot = snapshot_file::read_batches(path, |records| {
+            if applies_records {
+                for record in &records {
+                    apply(&mut loaded.replay, record, last_offset, id.epoch)?;
+                }
             }
-            records
-                .iter()
-                .try_for_each(|record| apply(&mut loaded.replay, record, last_offset, id.epoch))
+            Ok::<_, MetadataLogError>(())
         })?;
 
         if let Some(quorum) = &snapshot.quorum {
@@ -483,9 +491,8 @@ impl MetadataLog {
         loaded.epoch = id.epoch;
         loaded.last_timestamp_ms = snapshot.last_contained_log_timestamp;
 
-        // Reset the recorded changes. Otherwise an object of the snapshot that is deleted next
-        // would look like one that was created and deleted within the same change, and would not be
-        // reported.
+        // The next delta must start after the snapshot. Otherwise the creation of a topic in the
+        // snapshot and its later deletion would cancel out, and the deletion would not be reported.
         loaded.replay.take_delta();
         Ok(loaded)
     }
@@ -611,7 +618,8 @@ fn apply_batch(
     entries: Vec<Entry>,
     from: i64,
 ) -> Result<(), MetadataLogError> {
-    // The log has no gaps, so the base offset is damaged. The checksum does not cover it.
+    // The log has no offset gaps. A batch that begins after `from` therefore has a damaged base
+    // offset, which its checksum does not cover, and the replay cannot continue.
     if header.base_offset > from {
         return Err(MetadataLogError::Stuck { from });
     }
@@ -693,8 +701,7 @@ pub(super) fn batches(
 
 /// Reads a part of a segment into memory. `dir` is only used in the error.
 pub(super) fn read_slice(slice: &FileSlice, dir: &Path) -> Result<Vec<u8>, MetadataLogError> {
-    // The slice has at most the requested size, unless a single batch is larger.
-    let mut bytes = vec![0; slice.len.min(READ_BYTES.max(BATCH_BYTES_MAX))];
+    let mut bytes = vec![0; slice.len.min(SLICE_BYTES_MAX)];
     slice
         .file
         .read_exact_at(&mut bytes, slice.position)

@@ -35,29 +35,55 @@ pub(crate) type PendingResponses = Vec<(Responder, Result<(), ErrorCode>)>;
 /// New metadata image and its changes; `None` if nothing has changed.
 pub(crate) type MetadataChange = Option<(Arc<Image>, Delta)>;
 
-/// Responses that wait until a change is published. The publish thread sends them after the
+/// The responses that wait until one change is published. The publish thread sends them after the
 /// subscribers have applied the change. If that takes too long, the controller sends them.
-type Pending = Arc<Mutex<PendingResponses>>;
+#[derive(Clone)]
+struct SharedResponses(Arc<Mutex<PendingResponses>>);
+
+impl SharedResponses {
+    fn are_sent(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    /// Sends the responses, unless the other thread has already taken them.
+    fn send(&self) {
+        let responses = std::mem::take(&mut *self.0.lock());
+        for (respond, result) in responses {
+            respond(result);
+        }
+    }
+}
+
+/// One job of the publish thread.
+struct Publication {
+    change: MetadataChange,
+    responses: SharedResponses,
+}
+
+/// The responses of a publication, with the time at which it was passed to the publish thread.
+struct QueuedResponses {
+    queued_ms: i64,
+    responses: SharedResponses,
+}
 
 /// Handle to the publish thread.
 pub(crate) struct PublishThread {
-    sender: mpsc::Sender<(MetadataChange, Pending)>,
+    sender: mpsc::Sender<Publication>,
     thread: JoinHandle<()>,
-    /// Responses that wait for the publish thread, with the time at which their change was passed
-    /// to it.
-    waiting: VecDeque<(i64, Pending)>,
+    /// The responses that may still become overdue, from the oldest to the newest.
+    queued: VecDeque<QueuedResponses>,
 }
 
 impl PublishThread {
     pub(crate) fn start(publisher: Publisher) -> std::io::Result<Self> {
-        let (sender, receiver) = mpsc::channel::<(MetadataChange, Pending)>();
+        let (sender, receiver) = mpsc::channel();
         let thread = std::thread::Builder::new()
             .name("metadata-publish".into())
             .spawn(move || run(publisher, &receiver))?;
         Ok(Self {
             sender,
             thread,
-            waiting: VecDeque::new(),
+            queued: VecDeque::new(),
         })
     }
 
@@ -73,11 +99,14 @@ impl PublishThread {
         responses: PendingResponses,
         now_ms: i64,
     ) {
-        let pending = Arc::new(Mutex::new(responses));
-        self.waiting.push_back((now_ms, Arc::clone(&pending)));
+        let responses = SharedResponses(Arc::new(Mutex::new(responses)));
+        self.queued.push_back(QueuedResponses {
+            queued_ms: now_ms,
+            responses: responses.clone(),
+        });
 
-        // Callers detect a failed thread with [`Self::has_died`].
-        let _ = self.sender.send((change, pending));
+        // Sending fails only if the thread has ended, which callers detect with `has_died`.
+        let _ = self.sender.send(Publication { change, responses });
         self.send_overdue_responses(now_ms);
     }
 
@@ -89,16 +118,16 @@ impl PublishThread {
 
     /// Sends the responses that have waited for the maximum time.
     pub(crate) fn send_overdue_responses(&mut self, now_ms: i64) {
-        // The entries are in the order of their times, so the first one that may still wait ends
-        // the loop. An entry is empty once the publish thread has sent its responses.
-        while let Some((since_ms, pending)) = self.waiting.front() {
-            let is_done = pending.lock().is_empty();
-            if !is_done && now_ms - since_ms < RESPONSE_WAIT_MS {
+        while let Some(oldest) = self.queued.front() {
+            let may_wait =
+                !oldest.responses.are_sent() && now_ms - oldest.queued_ms < RESPONSE_WAIT_MS;
+            if may_wait {
+                // All other entries are newer, so none is overdue.
                 return;
             }
 
-            respond_to_all(pending);
-            self.waiting.pop_front();
+            oldest.responses.send();
+            self.queued.pop_front();
         }
     }
 
@@ -112,23 +141,23 @@ impl PublishThread {
 }
 
 /// Publishes the queued changes, and repeats the failed ones, until the sender is dropped.
-fn run(mut publisher: Publisher, changes: &mpsc::Receiver<(MetadataChange, Pending)>) {
+fn run(mut publisher: Publisher, publications: &mpsc::Receiver<Publication>) {
     // Failed changes are repeated with the latest image.
     let mut image = Arc::new(Image::empty());
     let mut retries = Retries::default();
 
     loop {
         let received = match retries.due_at {
-            Some(at) => changes.recv_timeout(at.saturating_duration_since(Instant::now())),
-            None => changes.recv().map_err(RecvTimeoutError::from),
+            Some(at) => publications.recv_timeout(at.saturating_duration_since(Instant::now())),
+            None => publications.recv().map_err(RecvTimeoutError::from),
         };
         match received {
-            Ok((change, pending)) => {
+            Ok(Publication { change, responses }) => {
                 if let Some((new_image, delta)) = change {
                     image = new_image;
                     publisher.publish(&image, &delta);
                 }
-                respond_to_all(&pending);
+                responses.send();
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
@@ -174,13 +203,6 @@ impl Retries {
     }
 }
 
-fn respond_to_all(pending: &Pending) {
-    let responses = std::mem::take(&mut *pending.lock());
-    for (respond, result) in responses {
-        respond(result);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -191,7 +213,7 @@ mod tests {
         vec![(Box::new(move |_| sender.send(number).unwrap()), Ok(()))]
     }
 
-    fn news() -> MetadataChange {
+    fn empty_change() -> MetadataChange {
         Some((Arc::new(Image::empty()), Delta::default()))
     }
 
@@ -202,7 +224,7 @@ mod tests {
         let slow = move |_: &Arc<Image>, _: &Delta| gate.recv().unwrap();
         let mut publish_thread = PublishThread::start(Publisher::default().then(slow)).unwrap();
 
-        publish_thread.publish(news(), pending_response(&responses, 1), 0);
+        publish_thread.publish(empty_change(), pending_response(&responses, 1), 0);
         publish_thread.send_overdue_responses(RESPONSE_WAIT_MS - 1);
         assert!(
             received.try_recv().is_err(),
@@ -212,7 +234,7 @@ mod tests {
         release.send(()).unwrap();
         assert_eq!(received.recv(), Ok(1));
 
-        publish_thread.publish(news(), pending_response(&responses, 2), 0);
+        publish_thread.publish(empty_change(), pending_response(&responses, 2), 0);
         publish_thread.publish(None, pending_response(&responses, 3), 1);
         publish_thread.send_overdue_responses(RESPONSE_WAIT_MS);
         assert_eq!(received.recv(), Ok(2), "the subscriber is too slow");
@@ -246,7 +268,7 @@ mod tests {
             });
 
         let mut publish_thread = PublishThread::start(publisher).unwrap();
-        publish_thread.publish(news(), Vec::new(), 0);
+        publish_thread.publish(empty_change(), Vec::new(), 0);
         for expected in [Delta::default(), failed.clone(), failed] {
             assert_eq!(
                 received.recv_timeout(std::time::Duration::from_secs(60)),
@@ -265,7 +287,7 @@ mod tests {
         assert!(!publish_thread.has_died());
 
         let (responses, received) = channel();
-        publish_thread.publish(news(), pending_response(&responses, 1), 0);
+        publish_thread.publish(empty_change(), pending_response(&responses, 1), 0);
         while !publish_thread.has_died() {
             std::thread::yield_now();
         }

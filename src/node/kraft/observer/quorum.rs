@@ -2,6 +2,9 @@
 //!
 //! Epochs only increase, and each epoch has one leader. A controller that is not the leader names
 //! the leader in its response, if there is one.
+//!
+//! The observer fetches from the leader while the leader responds. Otherwise it searches: it asks
+//! the *candidates*, which are all controllers that it knows, one after the other.
 
 use ottla_config::Address;
 use ottla_metadata::image::Voter;
@@ -17,11 +20,17 @@ pub(super) struct Quorum {
     /// Addresses of the voters in the metadata log. They are tried after `bootstrap`, whose
     /// controllers may all have been replaced (KIP-853).
     voters: Vec<Address>,
-    /// Position in `bootstrap` followed by `voters`. It wraps around.
-    next: usize,
-    /// Address for the next request. If `None`, the leader is unknown or did not respond, and the
-    /// request goes to a bootstrap address, where a controller may know a new leader.
-    target: Option<Address>,
+    /// Position of the current candidate in `bootstrap` followed by `voters`. It wraps around.
+    candidate_position: usize,
+    target: Target,
+}
+
+/// The recipient of the next Fetch request.
+enum Target {
+    Leader(Address),
+    /// The leader is unknown, or the last request has failed. The request goes to the current
+    /// candidate, which may know a new leader.
+    Candidate,
 }
 
 /// Effect of a controller's response on the known leader and epoch.
@@ -42,8 +51,8 @@ impl Quorum {
             leader: None,
             bootstrap,
             voters: Vec::new(),
-            next: 0,
-            target: None,
+            candidate_position: 0,
+            target: Target::Candidate,
         }
     }
 
@@ -57,13 +66,19 @@ impl Quorum {
 
     /// Returns the address for the next Fetch request; `None` if no controller is known.
     pub fn fetch_target(&self) -> Option<&Address> {
-        if let Some(target) = &self.target {
-            return Some(target);
+        match &self.target {
+            Target::Leader(address) => Some(address),
+            Target::Candidate => self.current_candidate(),
+        }
+    }
+
+    fn current_candidate(&self) -> Option<&Address> {
+        let candidate_count = self.bootstrap.len() + self.voters.len();
+        if candidate_count == 0 {
+            return None;
         }
 
-        let controller_count = self.bootstrap.len() + self.voters.len();
-        // `max(1)` avoids a division by zero if no controller is known.
-        let index = self.next % controller_count.max(1);
+        let index = self.candidate_position % candidate_count;
         self.bootstrap.iter().chain(&self.voters).nth(index)
     }
 
@@ -79,17 +94,17 @@ impl Quorum {
     /// Keeps fetching from an address at which the leader has responded. The address that the
     /// leader announces may be unreachable from this node.
     pub fn keep_controller(&mut self, sender: &Address) {
-        self.target = Some(sender.clone());
+        self.target = Target::Leader(sender.clone());
     }
 
     /// Switches to the next controller, because the one at `failed` did not provide metadata.
     pub fn switch_controller(&mut self, failed: &Address) {
-        self.target = None;
-        self.next = self.next.wrapping_add(1);
-        if Some(failed) == self.fetch_target() {
+        self.target = Target::Candidate;
+        self.candidate_position = self.candidate_position.wrapping_add(1);
+        if Some(failed) == self.current_candidate() {
             // The next address is the one that has just failed, so skip it. Another attempt there
             // could take the whole request timeout, while the session of this broker runs out.
-            self.next = self.next.wrapping_add(1);
+            self.candidate_position = self.candidate_position.wrapping_add(1);
         }
     }
 
@@ -121,15 +136,18 @@ impl Quorum {
         };
 
         // Retry the leader even if the previous request to it failed.
-        self.target = self.leader.as_ref().map(|leader| leader.address.clone());
+        self.target = match &self.leader {
+            Some(leader) => Target::Leader(leader.address.clone()),
+            None => Target::Candidate,
+        };
         effect
     }
 
-    /// Replaces the address of the known leader if the last request has failed. The controller that
-    /// first named the leader may have had an outdated address.
+    /// Replaces the address of the known leader, but only during a search. The leader may then have
+    /// been unreachable because the controller that first named it had an outdated address.
     fn correct_leader_address(&mut self, id: i32, address: Address) {
-        let has_failed = self.target.is_none();
-        if has_failed
+        let is_searching = matches!(self.target, Target::Candidate);
+        if is_searching
             && let Some(leader) = &mut self.leader
             && leader.id == id
         {
@@ -258,7 +276,7 @@ mod tests {
         fail(&mut quorum);
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
         quorum.update_leader(Some(1), 1, Some(at(1)), &at(1));
-        quorum.next = 1;
+        quorum.candidate_position = 1;
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
     }
 }

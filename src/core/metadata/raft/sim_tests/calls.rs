@@ -12,17 +12,23 @@ use super::simulated_quorum::{Message, Sender, SimulatedQuorum};
 impl SimulatedQuorum {
     /// Handles a request at the node `to`, checks the response, and sends it back.
     pub(super) fn handle_call(&mut self, from: Sender, to: usize, call: Call) {
-        if matches!(call.request, Request::Vote { pre_vote: true, .. }) && self.old.contains(&to) {
-            let message = Message::Response(call, Response::Unsupported);
-            return self.respond(to, from, message);
+        let is_pre_vote = matches!(call.request, Request::Vote { pre_vote: true, .. });
+        if is_pre_vote && self.legacy_nodes.contains(&to) {
+            self.respond(to, from, Message::Response(call, Response::Unsupported));
+            return;
         }
 
-        let Some(response) = self.ask(from, to, &call) else {
+        let Some(response) = self.dispatch_call(from, to, &call) else {
             return;
         };
 
-        let is_possible = response.error != ErrorCode::InconsistentVoterSet;
-        assert!(is_possible, "two lead in epoch {}", response.epoch);
+        // This error means that the receiver knows another leader of the sender's epoch.
+        assert_ne!(
+            response.error,
+            ErrorCode::InconsistentVoterSet,
+            "epoch {} has two leaders",
+            response.epoch
+        );
 
         if let Request::Vote {
             epoch, pre_vote, ..
@@ -30,7 +36,8 @@ impl SimulatedQuorum {
             && !pre_vote
             && response.vote_granted
         {
-            self.checks.votes(self.nodes[to].key(), epoch, from.key);
+            self.checks
+                .check_vote(self.nodes[to].key(), epoch, from.key);
         }
 
         self.respond(
@@ -40,8 +47,8 @@ impl SimulatedQuorum {
         );
     }
 
-    /// Returns `None` if the replica crashes while it handles the request.
-    fn ask(&mut self, from: Sender, to: usize, call: &Call) -> Option<PartitionResponse> {
+    /// Passes a request to the state machine of `to`. Returns `None` if that node crashes.
+    fn dispatch_call(&mut self, from: Sender, to: usize, call: &Call) -> Option<PartitionResponse> {
         let claim = |epoch| LeaderAnnouncement {
             epoch,
             leader_id: from.key.id,
@@ -50,33 +57,39 @@ impl SimulatedQuorum {
         };
 
         match &call.request {
-            Request::Vote { .. } => self.ask_for_vote(to, &vote_request(from.key, call)?),
+            Request::Vote { .. } => self.handle_vote(to, &vote_request(from.key, call)?),
             Request::BeginQuorumEpoch { epoch } => {
                 let claim = claim(*epoch);
-                self.act_with_result(to, |quorum, now| quorum.begin_quorum_epoch(now, &claim))
+                self.call_quorum_with_result(to, |quorum, now| {
+                    quorum.begin_quorum_epoch(now, &claim)
+                })
             }
             Request::EndQuorumEpoch { epoch, preferred } => {
                 let claim = claim(*epoch);
-                self.act_with_result(to, |quorum, now| {
+                self.call_quorum_with_result(to, |quorum, now| {
                     quorum.end_quorum_epoch(now, &claim, preferred)
                 })
             }
             voter_change => {
-                let error = self.change(to, voter_change)?;
+                let error = self.handle_voter_change(to, voter_change)?;
                 Some(self.nodes[to].quorum.as_ref()?.partition_response(error))
             }
         }
     }
 
-    fn ask_for_vote(&mut self, to: usize, request: &VoteRequest) -> Option<PartitionResponse> {
-        let is_blind = self.bug == Some(Bug::AnyLogElected);
-        self.act_with_result(to, |quorum, now| {
-            let blind = Now {
-                end_offset: 0,
-                last_epoch: 0,
-                ..now
-            };
-            quorum.vote(if is_blind { blind } else { now }, request)
+    fn handle_vote(&mut self, to: usize, request: &VoteRequest) -> Option<PartitionResponse> {
+        let bug = self.bug;
+        self.call_quorum_with_result(to, |quorum, now| {
+            // A voter that considers its own log empty accepts the log of any candidate.
+            if bug == Some(Bug::AnyLogElected) {
+                let with_empty_log = Now {
+                    end_offset: 0,
+                    last_epoch: 0,
+                    ..now
+                };
+                return quorum.vote(with_empty_log, request);
+            }
+            quorum.vote(now, request)
         })
     }
 
@@ -85,7 +98,8 @@ impl SimulatedQuorum {
     /// no address.
     fn address_of(&self, from: Sender) -> Option<Address> {
         let node = &self.nodes[from.index];
-        let is_known = node.life == from.life && !self.old.contains(&from.index);
+        let is_known =
+            node.incarnation == from.incarnation && !self.legacy_nodes.contains(&from.index);
         is_known.then(|| Address {
             host: format!("node-{}", node.id),
             port: node.port,
@@ -93,6 +107,7 @@ impl SimulatedQuorum {
     }
 }
 
+/// Converts a sent Vote request to the form in which it is received; `None` for other requests.
 fn vote_request(candidate: ReplicaKey, call: &Call) -> Option<VoteRequest> {
     match call.request {
         Request::Vote {

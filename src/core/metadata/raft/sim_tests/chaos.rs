@@ -1,9 +1,10 @@
 //! External events of the simulation: client writes, voter changes by operators, and all kinds of
-//! failures.
+//! failures. [`SimulatedQuorum::disturb`] triggers one of these *disruptions* at random, and
+//! [`SimulatedQuorum::heal`] ends the failures, so that the quorum can recover.
 
 use std::sync::Arc;
 
-use ottla_base::ErrorCode;
+use ottla_base::{ErrorCode, Uuid};
 
 use super::super::{Action, Now, Quorum, ReplicaKey, Request};
 use super::Bug;
@@ -13,7 +14,18 @@ use crate::Problem;
 use crate::controller::Random;
 use crate::image::Voter;
 
+/// Maximum time for which a node is frozen: three fetch timeouts.
+const FREEZE_MS_MAX: usize = 600;
+/// Probabilities that a node restarts at once, before other nodes notice its failure.
+const RESTART_AFTER_CRASH_PER_MILLE: u64 = 500;
+const RESTART_AFTER_DAMAGE_PER_MILLE: u64 = 700;
+/// Probability that a change of the voters is a removal, and not an addition.
+const REMOVAL_PER_MILLE: u64 = 500;
+
 type Disruption = fn(&mut SimulatedQuorum);
+
+/// The voters to append to the log after a request to change them; `None` if there are none.
+type VotersToAppend = Result<Option<Vec<Voter>>, Problem>;
 
 /// Possible events and their maximum weights. Each run chooses its own weights, so that some runs
 /// have constant power failures and others constant voter changes.
@@ -21,9 +33,9 @@ const DISRUPTIONS: [(u64, Disruption); 12] = [
     (40, SimulatedQuorum::write),
     (30, SimulatedQuorum::change_voters),
     (12, SimulatedQuorum::crash_one),
-    (20, SimulatedQuorum::start_most),
-    (10, SimulatedQuorum::split),
-    (12, |world| world.cut.clear()),
+    (20, SimulatedQuorum::start_all_but_one),
+    (10, SimulatedQuorum::partition_network),
+    (12, |simulation| simulation.cut_links.clear()),
     (6, SimulatedQuorum::cut_one_way),
     (6, SimulatedQuorum::freeze),
     (6, SimulatedQuorum::resign),
@@ -32,30 +44,31 @@ const DISRUPTIONS: [(u64, Disruption); 12] = [
     (3, SimulatedQuorum::damage_quorum_state),
 ];
 
-pub type DisruptionRates = [u64; DISRUPTIONS.len()];
+pub type DisruptionWeights = [u64; DISRUPTIONS.len()];
 
 /// Chooses the weights of the events for one run.
-pub fn disruption_rates(random: &mut Random) -> DisruptionRates {
+pub fn disruption_weights(random: &mut Random) -> DisruptionWeights {
     DISRUPTIONS.map(|(max_weight, _)| random.next_u64() % (max_weight + 1))
 }
 
 impl SimulatedQuorum {
     /// Triggers one random event.
     pub fn disturb(&mut self) {
-        let total: u64 = self.disruption_rates.iter().sum();
+        let total: u64 = self.disruption_weights.iter().sum();
         let mut chosen = self.random.next_u64() % total.max(1);
 
-        for (rate, (_, disruption)) in self.disruption_rates.into_iter().zip(DISRUPTIONS) {
-            if chosen < rate {
-                return disruption(self);
+        for (weight, (_, disruption)) in self.disruption_weights.into_iter().zip(DISRUPTIONS) {
+            if chosen < weight {
+                disruption(self);
+                return;
             }
-            chosen -= rate;
+            chosen -= weight;
         }
     }
 
     /// Ends all failures.
     pub fn heal(&mut self) {
-        self.cut.clear();
+        self.cut_links.clear();
         self.faults = Faults {
             delay_max_ms: 5,
             ..Faults::default()
@@ -63,18 +76,23 @@ impl SimulatedQuorum {
         for node in &mut self.nodes {
             node.frozen_until_ms = 0;
         }
-        self.start_all_but(usize::MAX);
+        for index in 0..self.nodes.len() {
+            self.start_if_down(index);
+        }
     }
 
     /// Writes to all nodes that consider themselves the leader.
     pub fn write(&mut self) {
         for index in 0..self.nodes.len() {
-            if let Some(epoch) = self.leads(index) {
-                let bodies = (0..=self.pick(3))
-                    .map(|_| Body::Data(self.random.next_u64()))
-                    .collect();
+            if let Some(epoch) = self.led_epoch(index) {
+                let record_count = 1 + self.pick(3);
+                let mut bodies = Vec::new();
+                for _ in 0..record_count {
+                    bodies.push(Body::Data(self.random.next_u64()));
+                }
+
                 let actions = self.append(index, epoch, bodies);
-                self.act(index, |_, _| actions);
+                self.perform_if_running(index, actions);
             }
         }
     }
@@ -98,23 +116,26 @@ impl SimulatedQuorum {
 
     /// Returns the newest epoch that has a leader, and its leader.
     pub fn leader(&self) -> Option<(i32, usize)> {
-        let leaders = (0..self.nodes.len()).filter_map(|index| Some((self.leads(index)?, index)));
+        let leaders =
+            (0..self.nodes.len()).filter_map(|index| Some((self.led_epoch(index)?, index)));
         leaders.max()
     }
 
     /// Disconnects the node in both directions.
     pub fn isolate(&mut self, index: usize) {
         for other in 0..self.nodes.len() {
-            self.cut.extend([(index, other), (other, index)]);
+            self.cut_links.extend([(index, other), (other, index)]);
         }
     }
 
     /// Returns the epoch in which the node considers itself the leader.
-    fn leads(&self, index: usize) -> Option<i32> {
+    fn led_epoch(&self, index: usize) -> Option<i32> {
         let quorum = self.nodes[index].quorum.as_ref()?;
         quorum.is_leader().then(|| quorum.leader().0)
     }
 
+    /// Returns whether a majority of these voters still has its disk and all its records. A node
+    /// that was formatted without voters has an empty list, which prevents no election.
     fn has_majority(&self, voters: &[Voter]) -> bool {
         let has_disk = |voter: &&Voter| {
             self.nodes
@@ -128,37 +149,37 @@ impl SimulatedQuorum {
         let index = self.pick(self.nodes.len());
         if self.nodes[index].quorum.is_some() {
             self.crash(index);
-            // The node often restarts before other nodes notice the crash.
-            if self.chance(500) {
+            if self.chance(RESTART_AFTER_CRASH_PER_MILLE) {
                 self.start(index);
             }
         }
     }
 
-    fn start_most(&mut self) {
-        let index = self.pick(self.nodes.len());
-        self.start_all_but(index);
-    }
-
-    fn start_all_but(&mut self, index: usize) {
-        for other in (0..self.nodes.len()).filter(|other| *other != index) {
-            if self.nodes[other].quorum.is_none() {
-                self.start(other);
+    fn start_all_but_one(&mut self) {
+        let skipped = self.pick(self.nodes.len());
+        for index in 0..self.nodes.len() {
+            if index != skipped {
+                self.start_if_down(index);
             }
         }
     }
 
+    fn start_if_down(&mut self, index: usize) {
+        if self.nodes[index].quorum.is_none() {
+            self.start(index);
+        }
+    }
+
     /// Partitions the network into two random sides.
-    fn split(&mut self) {
-        let sides: Vec<bool> = self
-            .nodes
-            .iter()
-            .map(|_| self.random.next_u64().is_multiple_of(2))
-            .collect();
+    fn partition_network(&mut self) {
+        let mut sides = Vec::new();
+        for _ in 0..self.nodes.len() {
+            sides.push(self.random.next_u64() % 2);
+        }
 
         for from in 0..sides.len() {
             for to in (0..sides.len()).filter(|to| sides[from] != sides[*to]) {
-                self.cut.insert((from, to));
+                self.cut_links.insert((from, to));
             }
         }
     }
@@ -166,19 +187,20 @@ impl SimulatedQuorum {
     fn cut_one_way(&mut self) {
         let from = self.pick(self.nodes.len());
         let to = self.pick(self.nodes.len());
-        self.cut.insert((from, to));
+        self.cut_links.insert((from, to));
     }
 
     fn freeze(&mut self) {
         let index = self.pick(self.nodes.len());
-        self.nodes[index].frozen_until_ms = self.ms + self.pick(600) as i64;
+        self.nodes[index].frozen_until_ms = self.now_ms + self.pick(FREEZE_MS_MAX) as i64;
     }
 
+    /// Lets a random node resign or offer its leadership, if it is a leader.
     fn resign(&mut self) {
         let index = self.pick(self.nodes.len());
-        if self.leads(index).is_some() {
+        if self.led_epoch(index).is_some() {
             let resign = [Quorum::resign, Quorum::offer_leadership][self.pick(2)];
-            self.act(index, resign);
+            self.call_quorum(index, resign);
             self.counts.resignations += 1;
         }
     }
@@ -186,21 +208,22 @@ impl SimulatedQuorum {
     /// Replaces the disk of a node if the quorum survives it; an operator would check this first.
     fn replace_disk(&mut self) {
         let index = self.pick(self.nodes.len());
-        if self.nodes[index].initial_kraft_version == 0 {
+        // Static voters have no directory ids, so the other nodes would not notice the new disk.
+        let has_static_voters = self.nodes[index].initial_kraft_version == 0;
+        if has_static_voters {
             return;
         }
 
-        // A temporary change of the directory id shows whether a majority remains without the disk.
-        let directory_id = self.nodes[index].directory_id;
-        self.nodes[index].directory_id = Default::default();
-        let is_safe = self.can_elect();
+        // No voter has the nil directory id, so `can_elect` counts the voters without this disk.
+        let directory_id = std::mem::replace(&mut self.nodes[index].directory_id, Uuid::nil());
+        let can_elect_without_disk = self.can_elect();
         self.nodes[index].directory_id = directory_id;
 
-        if is_safe {
+        if can_elect_without_disk {
             self.crash(index);
             self.nodes[index].lose_disk();
             self.nodes[index].initial_voters.clear();
-            self.counts.disks += 1;
+            self.counts.replaced_disks += 1;
         }
     }
 
@@ -212,14 +235,14 @@ impl SimulatedQuorum {
         let len = self.nodes[index].log.len();
         if len > 0 {
             let offset = self.pick(len);
-            self.nodes[index].remove_damage(offset);
+            self.nodes[index].truncate_at_damage(offset);
             if self.bug == Some(Bug::VotesWithoutLostRecords) {
                 self.nodes[index].lost_end = None;
             }
             self.counts.damaged_logs += 1;
         }
 
-        if self.chance(700) {
+        if self.chance(RESTART_AFTER_DAMAGE_PER_MILLE) {
             self.start(index);
         }
     }
@@ -235,78 +258,82 @@ impl SimulatedQuorum {
         self.start(index);
     }
 
-    /// Adds a node as a voter, or removes a voter.
+    /// Adds a node as a voter, or removes a voter. Static voters are upgraded instead.
     fn change_voters(&mut self) {
-        let Some(index) = (0..self.nodes.len()).find(|index| self.leads(*index).is_some()) else {
+        let Some(leader) = self.nodes.iter().position(Node::is_leader) else {
             return;
         };
-        let history = self.nodes[index].history();
+        let history = self.nodes[leader].history();
         if history.kraft_version() == 0 {
-            return self.upgrade(index);
+            self.upgrade(leader);
+            return;
         }
 
-        let other = self.pick(self.nodes.len());
-        let old = self.pick(history.voters().len());
-        let voter_change = if self.chance(500) {
+        let node_to_add = self.pick(self.nodes.len());
+        let voter_to_remove = self.pick(history.voters().len());
+        let request = if self.chance(REMOVAL_PER_MILLE) {
             Request::RemoveRaftVoter {
-                voter: ReplicaKey::of(&history.voters()[old]),
+                voter: ReplicaKey::of(&history.voters()[voter_to_remove]),
             }
         } else {
             Request::AddRaftVoter {
-                voter: self.nodes[other].as_voter(),
+                voter: self.nodes[node_to_add].as_voter(),
             }
         };
-        self.change(index, &voter_change);
+        self.handle_voter_change(leader, &request);
     }
 
-    /// Handles a request to change the voters. Returns `None` if the node crashes.
-    pub(super) fn change(&mut self, index: usize, voter_change: &Request) -> Option<ErrorCode> {
+    /// Handles a request to change the voters. Returns the error code of the response, or `None` if
+    /// the node crashes.
+    pub(super) fn handle_voter_change(
+        &mut self,
+        index: usize,
+        request: &Request,
+    ) -> Option<ErrorCode> {
         let skips_checks = self.bug == Some(Bug::ChangesOverlap);
-        let changed = self.act_with_result(index, |quorum, now| match voter_change {
-            _ if skips_checks => (Ok(changed_without_checks(quorum, voter_change)), Vec::new()),
-            Request::AddRaftVoter { voter } => {
-                (quorum.add_voter(now, voter.clone()).map(Some), Vec::new())
+        let to_append = self.call_quorum_with_result(index, |quorum, now| {
+            if skips_checks {
+                (Ok(changed_without_checks(quorum, request)), Vec::new())
+            } else {
+                request_voter_change(quorum, now, request)
             }
-            Request::RemoveRaftVoter { voter } => {
-                (quorum.remove_voter(*voter).map(Some), Vec::new())
-            }
-            Request::UpdateRaftVoter { epoch, voter } => match quorum.check_leader(*epoch) {
-                Ok(()) => updated(quorum, now, voter.clone()),
-                Err(error) => (Err(Problem::new(error, String::new())), Vec::new()),
-            },
-            _ => (Ok(None), Vec::new()),
         })?;
-        let voters = match changed {
+
+        let voters = match to_append {
             Ok(Some(voters)) => voters,
             Ok(None) => return Some(ErrorCode::None),
             Err(problem) => return Some(problem.code),
         };
-
-        // An operator would first check that a majority of the new voters is available.
-        if voters.is_empty() || !self.has_majority(&voters) {
+        if !self.keeps_quorum_available(index, &voters) {
             return Some(ErrorCode::InvalidRequest);
         }
-
-        // Do not remove the leader while some nodes do not support pre-votes: the removed leader
-        // might have to be elected again, but does not become a candidate in that case.
-        let removes_itself = !voters
-            .iter()
-            .any(|voter| ReplicaKey::of(voter).matches(&self.nodes[index].key()));
-        if removes_itself && !self.old.is_empty() {
-            return Some(ErrorCode::InvalidRequest);
-        }
-
         if !skips_checks {
-            self.checks.changes_voters(&self.nodes[index], &voters);
+            self.checks.check_voter_change(&self.nodes[index], &voters);
         }
 
         let is_running = self.append_voters(index, vec![Body::Voters(Arc::new(voters))]);
         is_running.then_some(ErrorCode::None)
     }
 
+    /// Returns whether the new voters can elect a leader. An operator would check this first.
+    fn keeps_quorum_available(&self, leader: usize, voters: &[Voter]) -> bool {
+        if voters.is_empty() || !self.has_majority(voters) {
+            return false;
+        }
+
+        // A removed leader may have to be elected again, but does not become a candidate if a node
+        // lacks support for pre-votes.
+        let leader_key = self.nodes[leader].key();
+        let keeps_leader = voters
+            .iter()
+            .any(|voter| ReplicaKey::of(voter).matches(&leader_key));
+        keeps_leader || self.legacy_nodes.is_empty()
+    }
+
     /// Upgrades from static voters to voters in the log, once all voters have sent their data.
     fn upgrade(&mut self, index: usize) {
-        let upgraded = self.act_with_result(index, |quorum, _| (quorum.upgrade(), Vec::new()));
+        let upgraded =
+            self.call_quorum_with_result(index, |quorum, _| (quorum.upgrade(), Vec::new()));
         if let Some(Ok(voters)) = upgraded {
             self.counts.upgrades += 1;
             self.append_voters(
@@ -319,19 +346,43 @@ impl SimulatedQuorum {
     /// Appends the records if the node still leads. Returns `false` if it crashes.
     fn append_voters(&mut self, index: usize, bodies: Vec<Body>) -> bool {
         self.counts.voter_changes += 1;
-        match self.leads(index) {
+        match self.led_epoch(index) {
             Some(epoch) => {
                 let actions = self.append(index, epoch, bodies);
-                self.act(index, |_, _| actions)
+                self.perform_if_running(index, actions)
             }
             None => true,
         }
     }
 }
 
-type Changed = Result<Option<Vec<Voter>>, Problem>;
+/// Passes a request to change the voters to the state machine. Only an update causes actions.
+fn request_voter_change(
+    quorum: &mut Quorum,
+    now: Now,
+    request: &Request,
+) -> (VotersToAppend, Vec<Action>) {
+    let to_append = match request {
+        Request::AddRaftVoter { voter } => quorum.add_voter(now, voter.clone()).map(Some),
+        Request::RemoveRaftVoter { voter } => quorum.remove_voter(*voter).map(Some),
+        Request::UpdateRaftVoter { epoch, voter } => {
+            return request_voter_update(quorum, now, *epoch, voter.clone());
+        }
+        _ => Ok(None),
+    };
+    (to_append, Vec::new())
+}
 
-fn updated(quorum: &mut Quorum, now: Now, voter: Voter) -> (Changed, Vec<Action>) {
+fn request_voter_update(
+    quorum: &mut Quorum,
+    now: Now,
+    epoch: i32,
+    voter: Voter,
+) -> (VotersToAppend, Vec<Action>) {
+    if let Err(error) = quorum.check_leader(epoch) {
+        return (Err(Problem::new(error, String::new())), Vec::new());
+    }
+
     match quorum.update_voter(now, voter) {
         Ok((voters, actions)) => (Ok(voters), actions),
         Err(problem) => (Err(problem), Vec::new()),

@@ -13,7 +13,7 @@ use crate::image::Voter;
 pub struct Checks {
     pub committed: Vec<Record>,
     /// Number of committed records by the epoch of the leader that committed them.
-    ends: BTreeMap<i32, usize>,
+    committed_ends: BTreeMap<i32, usize>,
     /// Node and incarnation of the leader by epoch.
     leaders: BTreeMap<i32, (i32, u64)>,
     /// Candidate that a replica voted for, by epoch.
@@ -26,28 +26,24 @@ impl Checks {
     /// Checks that an epoch has one leader, in one incarnation, and that it has all records
     /// committed in earlier epochs. A delayed leader may lack records of later epochs; no node
     /// follows it.
-    pub fn leads(&mut self, node: &Node, epoch: i32) {
-        let who = (node.id, node.life);
-        let other = self.leaders.insert(epoch, who);
+    pub fn check_new_leader(&mut self, node: &Node, epoch: i32) {
+        let leader = (node.id, node.incarnation);
+        let earlier_leader = self.leaders.insert(epoch, leader);
         assert!(
-            other.is_none(),
-            "{who:?} and {other:?} lead in epoch {epoch}"
+            earlier_leader.is_none(),
+            "epoch {epoch} has two leaders: {leader:?} and {earlier_leader:?}"
         );
 
-        let end = self
-            .ends
-            .range(..epoch)
-            .map(|(_, end)| *end)
-            .max()
-            .unwrap_or(0);
+        let earlier_epochs = self.committed_ends.range(..epoch);
+        let committed_end = earlier_epochs.map(|(_, end)| *end).max().unwrap_or(0);
         assert!(
-            node.log.get(..end) == self.committed.get(..end),
-            "{who:?} leads and lacks something committed"
+            node.log.get(..committed_end) == self.committed.get(..committed_end),
+            "the new leader {leader:?} lacks committed records"
         );
     }
 
     /// Checks that a replica votes once per epoch, even if it restarts.
-    pub fn votes(&mut self, voter: ReplicaKey, epoch: i32, candidate: ReplicaKey) {
+    pub fn check_vote(&mut self, voter: ReplicaKey, epoch: i32, candidate: ReplicaKey) {
         let before = *self.votes.entry((voter, epoch)).or_insert(candidate);
         assert_eq!(before, candidate, "{voter:?} votes twice in epoch {epoch}");
     }
@@ -72,16 +68,16 @@ impl Checks {
 
     /// Checks that the high watermark never decreases, on each node and globally, and that
     /// committed records never change.
-    pub fn commits(&mut self, node: &Node, high_watermark: usize) {
+    pub fn check_commit(&mut self, node: &Node, high_watermark: usize) {
         let before = node.high_watermark;
         assert!(
             before < high_watermark,
-            "{} goes back from {before} to {high_watermark}",
+            "the high watermark of node {} does not rise from {before} to {high_watermark}",
             node.id
         );
         assert!(
             high_watermark <= node.log.len(),
-            "{} commits what it does not have",
+            "the high watermark of node {} is beyond its log end",
             node.id
         );
 
@@ -92,20 +88,20 @@ impl Checks {
                 Some(known) => assert_eq!(known, record, "two records were committed at {offset}"),
                 None => {
                     self.committed.push(record.clone());
-                    self.ends.insert(epoch, self.committed.len());
+                    self.committed_ends.insert(epoch, self.committed.len());
                 }
             }
         }
     }
 
     /// Checks a change of the voters that the leader is about to append.
-    pub fn changes_voters(&self, leader: &Node, voters: &[Voter]) {
-        let last = leader
+    pub fn check_voter_change(&self, leader: &Node, voters: &[Voter]) {
+        let last_change_offset = leader
             .log
             .iter()
             .rposition(|record| matches!(record.body, Body::Voters(_)));
         assert!(
-            last < Some(leader.high_watermark),
+            last_change_offset.is_none_or(|offset| offset < leader.high_watermark),
             "the last change of the voters is not committed"
         );
 
@@ -118,53 +114,69 @@ impl Checks {
 
     /// Checks that a response does not name a leader that makes Apache Kafka's nodes terminate: the
     /// receiver itself, a second leader in the same epoch, or one without an address.
-    pub fn check_leader(&self, node: &Node, response: &PartitionResponse) {
-        let Some(quorum) = &node.quorum else { return };
-        let (epoch, leader_id) = quorum.leader();
+    pub fn check_named_leader(&self, receiver: &Node, response: &PartitionResponse) {
+        let Some(quorum) = &receiver.quorum else {
+            return;
+        };
+        let Some(named_id) = response.leader_id else {
+            return;
+        };
+        let (epoch, known_leader_id) = quorum.leader();
 
-        let is_error = matches!(
-            response.error,
-            ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower
-        );
+        // The receiver ignores the leader in the response of a node that is behind its epoch.
         let is_stale = response.epoch < epoch || response.error == ErrorCode::UnknownLeaderEpoch;
-        let confirms_epoch = response.epoch == epoch && !is_error;
-        if is_stale || confirms_epoch {
+        if is_stale {
             return;
         }
 
-        let is_possible = match response.leader_id {
-            Some(_) if response.address.is_none() => false,
-            Some(id) if id == node.id => quorum.is_leader(),
-            Some(id) => response.epoch > epoch || leader_id.is_none_or(|known| known == id),
-            None => true,
-        };
-        assert!(
-            is_possible,
-            "{} received an impossible leader: {response:?}",
-            node.id
+        // Within the receiver's epoch, only the errors that redirect it to a leader are checked.
+        let is_redirect = matches!(
+            response.error,
+            ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower
         );
+        let is_same_epoch = response.epoch == epoch;
+        if is_same_epoch && !is_redirect {
+            return;
+        }
+
+        let id = receiver.id;
+        assert!(
+            response.address.is_some(),
+            "node {id} received a leader without an address: {response:?}"
+        );
+        if named_id == id {
+            assert!(
+                quorum.is_leader(),
+                "node {id} is wrongly named as the leader: {response:?}"
+            );
+        } else if is_same_epoch {
+            assert!(
+                known_leader_id.is_none_or(|known_id| known_id == named_id),
+                "node {id} received a second leader of its epoch: {response:?}"
+            );
+        }
     }
 
     /// Checks that the voters of the state machine match those in the log.
-    pub fn knows_voters(&self, node: &Node) {
+    pub fn check_known_voters(&self, node: &Node) {
         if let Some(quorum) = &node.quorum {
             let known = quorum.voters();
             let logged = node.history();
             assert_eq!(
                 known,
                 logged.voters(),
-                "{} is mistaken in the voters",
+                "the voters of node {} differ from those in its log",
                 node.id
             );
         }
     }
 
     /// Checks that all nodes have the same log after all failures have ended.
-    pub fn ends_well(&self, nodes: &[Node]) {
+    pub fn check_converged(&self, nodes: &[Node]) {
         let leaders: Vec<&Node> = nodes.iter().filter(|node| node.is_leader()).collect();
         let &[leader] = leaders.as_slice() else {
             let leaders: Vec<i32> = leaders.iter().map(|node| node.id).collect();
-            panic!("{leaders:?} lead when all is well")
+            panic!("expected one leader after the recovery, found {leaders:?}")
         };
 
         assert_eq!(
@@ -174,7 +186,7 @@ impl Checks {
         );
 
         for node in nodes {
-            self.knows_voters(node);
+            self.check_known_voters(node);
             assert!(
                 node.log == leader.log,
                 "{} has another log than the leader {}",
@@ -184,7 +196,7 @@ impl Checks {
             assert_eq!(
                 node.high_watermark,
                 node.log.len(),
-                "{} does not hear what is committed",
+                "the high watermark of node {} has not reached its log end",
                 node.id
             );
         }

@@ -21,7 +21,15 @@ use campaign_size::campaign_size;
 
 use super::Quorum;
 use super::states::State;
+use crate::controller::Random;
 use simulated_quorum::SimulatedQuorum;
+
+/// Number of random disruptions in one run, and the maximum time between two of them.
+const DISRUPTIONS_PER_RUN: usize = 40;
+const DISRUPTION_PAUSE_MS_MAX: usize = 100;
+/// After the failures have ended, the quorum must recover within this many writes.
+const RECOVERY_WRITES_MAX: usize = 30;
+const RECOVERY_WRITE_INTERVAL_MS: i64 = 100;
 
 /// Rules that a run violates on purpose: rules of the state machine and rules for its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +44,8 @@ enum Bug {
     OlderEpochCommitted,
     /// The leader counts its own log before it is synced.
     LeaderCountsUnsynced,
-    FollowerConfirmsUnsynced,
+    /// A follower fetches, and so acknowledges its records, before they are synced.
+    FollowerAcknowledgesUnsynced,
     /// A new leader sends the high watermark that it knows from the previous one, which may have
     /// sent a higher one to others.
     OldHighWatermarkSent,
@@ -57,7 +66,7 @@ impl Bug {
         Self::AnyLogElected,
         Self::OlderEpochCommitted,
         Self::LeaderCountsUnsynced,
-        Self::FollowerConfirmsUnsynced,
+        Self::FollowerAcknowledgesUnsynced,
         Self::OldHighWatermarkSent,
         Self::ChangesOverlap,
         Self::VotersNotReverted,
@@ -66,9 +75,10 @@ impl Bug {
     ];
 
     /// Changes the state machine after each call, for the bugs that are part of its state.
-    fn meddle(self, quorum: &mut Quorum) {
+    fn corrupt_state(self, quorum: &mut Quorum) {
         match (self, &mut quorum.state) {
             (Self::VotesTwice, State::Unattached { .. }) => quorum.term.voted = None,
+            // With this start offset, the leader takes all records for those of its own epoch.
             (Self::OlderEpochCommitted, State::Leader(leading)) => leading.start_offset = 0,
             _ => {}
         }
@@ -85,11 +95,11 @@ struct Counts {
     resignations: u32,
     voter_changes: u32,
     upgrades: u32,
-    disks: u32,
+    replaced_disks: u32,
     damaged_logs: u32,
     committed: usize,
     /// Runs in which a majority of the disks was lost or damaged.
-    hopeless: u32,
+    unrecoverable_runs: u32,
 }
 
 impl AddAssign for Counts {
@@ -101,21 +111,22 @@ impl AddAssign for Counts {
         self.resignations += other.resignations;
         self.voter_changes += other.voter_changes;
         self.upgrades += other.upgrades;
-        self.disks += other.disks;
+        self.replaced_disks += other.replaced_disks;
         self.damaged_logs += other.damaged_logs;
         self.committed += other.committed;
-        self.hopeless += other.hopeless;
+        self.unrecoverable_runs += other.unrecoverable_runs;
     }
 }
 
 impl Counts {
+    /// Returns whether each kind of event has occurred.
     fn has_all(&self) -> bool {
         let faults = [
             self.crashes,
             self.truncations,
             self.snapshots,
             self.resignations,
-            self.disks,
+            self.replaced_disks,
             self.damaged_logs,
         ];
         let changes = [self.leaders, self.voter_changes, self.upgrades];
@@ -124,41 +135,51 @@ impl Counts {
 }
 
 /// Runs one simulation until the cluster has recovered.
-fn play(seed: u64, bug: Option<Bug>, is_traced: bool) -> Counts {
-    let mut world = SimulatedQuorum::new(seed, bug);
-    world.is_traced = is_traced;
+fn simulate(seed: u64, bug: Option<Bug>, is_traced: bool) -> Counts {
+    let mut simulation = SimulatedQuorum::new(seed, bug);
+    simulation.is_traced = is_traced;
 
-    for _ in 0..40 {
-        let pause_ms = world.pick(100) as i64;
-        world.run(world.ms + pause_ms);
-        world.disturb();
+    for _ in 0..DISRUPTIONS_PER_RUN {
+        let pause_ms = simulation.pick(DISRUPTION_PAUSE_MS_MAX) as i64;
+        simulation.run_for(pause_ms);
+        simulation.disturb();
     }
 
-    world.heal();
-    world.counts.committed = world.checks.committed.len();
-    if !world.can_elect() || world.waits_for_damaged_voter() {
-        world.counts.hopeless = 1;
-        return world.counts;
+    simulation.heal();
+    simulation.counts.committed = simulation.checks.committed.len();
+
+    // After too much damage, the quorum correctly elects no leader. Only safety is checked then.
+    if !simulation.can_elect() || simulation.waits_for_damaged_voter() {
+        simulation.counts.unrecoverable_runs = 1;
+        return simulation.counts;
     }
 
     // Stop as soon as new records reach all nodes; waiting longer would change nothing.
-    for _ in 0..30 {
-        world.write();
-        world.run(world.ms + 100);
-        if checks::is_settled(&world.nodes) {
+    for _ in 0..RECOVERY_WRITES_MAX {
+        simulation.write();
+        simulation.run_for(RECOVERY_WRITE_INTERVAL_MS);
+        if checks::is_settled(&simulation.nodes) {
             break;
         }
     }
 
-    world.checks.ends_well(&world.nodes);
-    world.counts
+    simulation.checks.check_converged(&simulation.nodes);
+    simulation.counts
 }
 
 /// `SEEDS=5000` runs more simulations than the default. `SEEDS=97..98` runs and logs a single one.
-fn seeds(default: u64) -> std::ops::Range<u64> {
-    let set = std::env::var("SEEDS").unwrap_or_default();
-    let (from, to) = set.split_once("..").unwrap_or(("0", &set));
-    from.parse().unwrap_or(0)..to.parse().unwrap_or(default)
+fn seeds(default_end: u64) -> std::ops::Range<u64> {
+    let setting = std::env::var("SEEDS").unwrap_or_default();
+    let (start, end) = setting.split_once("..").unwrap_or(("0", &setting));
+
+    let start = start.parse().unwrap_or(0);
+    let end = end.parse().unwrap_or(default_end);
+    start..end
+}
+
+/// Returns `true` with a probability of one in `count`.
+fn one_in(random: &mut Random, count: u64) -> bool {
+    random.next_u64().is_multiple_of(count)
 }
 
 /// Returns the simulations that begin with at least three static voters, in the order of their
@@ -166,8 +187,8 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
 fn quorums_with_static_voters() -> impl Iterator<Item = SimulatedQuorum> {
     (0..)
         .map(|seed| SimulatedQuorum::new(seed, None))
-        .filter(|world| {
-            let node = &world.nodes[0];
+        .filter(|simulation| {
+            let node = &simulation.nodes[0];
             node.initial_kraft_version == 0 && node.initial_voters.len() >= 3
         })
 }
@@ -180,7 +201,7 @@ fn whatever_happens_one_leads_and_nothing_committed_is_lost() {
     let is_traced = seeds.end - seeds.start == 1;
 
     for seed in seeds {
-        match catch_unwind(|| play(seed, None, is_traced)) {
+        match catch_unwind(|| simulate(seed, None, is_traced)) {
             Ok(counts) => sum += counts,
             Err(_) => failed.push(seed),
         }
@@ -194,107 +215,108 @@ fn whatever_happens_one_leads_and_nothing_committed_is_lost() {
 #[test]
 fn flapping_voters_do_not_disturb_the_leader() {
     for seed in 0..20 {
-        let mut world = SimulatedQuorum::new(seed, None);
-        world.old.clear();
-        world.heal();
-        world.run(2000);
-        let (epoch, leader) = world.leader().unwrap();
+        let mut simulation = SimulatedQuorum::new(seed, None);
+        simulation.legacy_nodes.clear();
+        simulation.heal();
+        simulation.run_until(2000);
+        let (epoch, leader) = simulation.leader().unwrap();
 
-        let lost = (leader + 1) % world.nodes.len();
+        let flapping_node = (leader + 1) % simulation.nodes.len();
         // With two voters both are needed for a majority.
-        if world.nodes[leader].history().voters().len() == 2 {
+        if simulation.nodes[leader].history().voters().len() == 2 {
             continue;
         }
 
         for _ in 0..5 {
-            world.isolate(lost);
-            world.run(world.ms + 700);
-            world.cut.clear();
-            world.run(world.ms + 300);
-            assert_eq!(world.leader(), Some((epoch, leader)), "seed {seed}");
+            // The isolation lasts for several fetch timeouts, so a voter starts pre-votes.
+            simulation.isolate(flapping_node);
+            simulation.run_for(700);
+            simulation.cut_links.clear();
+            simulation.run_for(300);
+            assert_eq!(simulation.leader(), Some((epoch, leader)), "seed {seed}");
         }
 
-        world.write();
-        world.run(world.ms + 300);
-        world.checks.ends_well(&world.nodes);
+        simulation.write();
+        simulation.run_for(300);
+        simulation.checks.check_converged(&simulation.nodes);
     }
 }
 
 #[test]
 fn a_majority_with_new_disks_waits_for_the_voter_that_has_the_log() {
-    for mut world in quorums_with_static_voters().take(40) {
-        world.heal();
-        world.run(3000);
-        world.write();
-        world.run(3500);
-        let committed = world.checks.committed.len();
-        assert!(committed > 0 && checks::is_settled(&world.nodes));
+    for mut simulation in quorums_with_static_voters().take(40) {
+        simulation.heal();
+        simulation.run_until(3000);
+        simulation.write();
+        simulation.run_until(3500);
+        let committed = simulation.checks.committed.len();
+        assert!(committed > 0 && checks::is_settled(&simulation.nodes));
 
-        let intact = world.pick(world.nodes[0].initial_voters.len());
-        (0..world.nodes.len()).for_each(|index| world.crash(index));
+        let intact = simulation.pick(simulation.nodes[0].initial_voters.len());
+        simulation.crash_all();
         // Messages of the old processes expire.
-        world.run(4000);
+        simulation.run_until(4000);
 
         // All other nodes start with empty disks, and must not elect a leader.
-        for index in (0..world.nodes.len()).filter(|index| *index != intact) {
-            world.nodes[index].lose_disk();
-            world.nodes[index].first_election_requires_all = true;
-            world.start(index);
+        for index in (0..simulation.nodes.len()).filter(|index| *index != intact) {
+            simulation.nodes[index].lose_disk();
+            simulation.nodes[index].first_election_requires_all = true;
+            simulation.start(index);
         }
-        world.run(6000);
-        assert_eq!(world.leader(), None);
+        simulation.run_until(6000);
+        assert_eq!(simulation.leader(), None);
 
-        world.start(intact);
-        world.run(12_000);
-        world.checks.ends_well(&world.nodes);
-        assert!(world.checks.committed.len() > committed);
+        simulation.start(intact);
+        simulation.run_until(12_000);
+        simulation.checks.check_converged(&simulation.nodes);
+        assert!(simulation.checks.committed.len() > committed);
     }
 }
 
 #[test]
 fn the_latest_backup_wins_the_election_after_a_restore() {
-    for mut world in quorums_with_static_voters().take(40) {
-        world.heal();
-        world.run(3000);
-        let backups: Vec<_> = world
+    for mut simulation in quorums_with_static_voters().take(40) {
+        simulation.heal();
+        simulation.run_until(3000);
+        let backups: Vec<_> = simulation
             .nodes
             .iter()
             .map(|node| (node.log.clone(), node.saved.clone()))
             .collect();
 
-        world.write();
-        world.run(3500);
-        let committed = world.checks.committed.len();
+        simulation.write();
+        simulation.run_until(3500);
+        let committed = simulation.checks.committed.len();
 
-        let latest = world.pick(world.nodes[0].initial_voters.len());
-        (0..world.nodes.len()).for_each(|index| world.crash(index));
-        world.run(4000);
+        let latest = simulation.pick(simulation.nodes[0].initial_voters.len());
+        simulation.crash_all();
+        simulation.run_until(4000);
 
         // All other nodes start from their older backups, and must not elect a leader.
         for (index, (log, saved)) in backups.into_iter().enumerate() {
-            let node = &mut world.nodes[index];
+            let node = &mut simulation.nodes[index];
             node.is_restored = true;
             if index != latest {
-                node.durable = log.len();
+                node.durable_len = log.len();
                 node.log = log;
                 node.saved = saved;
-                world.start(index);
+                simulation.start(index);
             }
         }
-        world.run(6000);
-        assert_eq!(world.leader(), None);
+        simulation.run_until(6000);
+        assert_eq!(simulation.leader(), None);
 
-        world.start(latest);
-        world.run(12_000);
-        world.checks.ends_well(&world.nodes);
-        assert!(world.checks.committed.len() > committed);
+        simulation.start(latest);
+        simulation.run_until(12_000);
+        simulation.checks.check_converged(&simulation.nodes);
+        assert!(simulation.checks.committed.len() > committed);
     }
 }
 
 #[test]
 fn planted_bugs_are_found() {
     for bug in Bug::ALL {
-        let fails = |seed: &u64| catch_unwind(|| play(*seed, Some(bug), false)).is_err();
+        let fails = |seed: &u64| catch_unwind(|| simulate(*seed, Some(bug), false)).is_err();
         let found = (0..10_000).find(fails);
         println!("{bug:?} is found by seed {found:?}");
         assert!(found.is_some(), "{bug:?}");

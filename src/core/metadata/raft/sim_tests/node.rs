@@ -33,11 +33,12 @@ pub struct Record {
 
 /// A fetch that waits for its response.
 #[derive(Clone, Copy, Debug)]
-pub struct Fetching {
-    pub number: u64,
-    pub until_ms: i64,
+pub struct PendingFetch {
+    pub correlation_id: u64,
+    pub timeout_at_ms: i64,
 }
 
+/// A controller with its disk and its clock. Deadlines are in simulation time.
 pub struct Node {
     pub id: i32,
     pub directory_id: Uuid,
@@ -51,11 +52,11 @@ pub struct Node {
     pub quorum: Option<Quorum>,
     /// Incarnation of the node. Responses are delivered only to the incarnation that sent the
     /// request.
-    pub life: u64,
+    pub incarnation: u64,
 
     pub log: Vec<Record>,
     /// Length of the log that certainly survives a crash.
-    pub durable: usize,
+    pub durable_len: usize,
     pub saved: Option<PersistedState>,
     /// Stored end of the log before damaged records were removed.
     pub lost_end: Option<LogPosition>,
@@ -64,12 +65,13 @@ pub struct Node {
     pub initial_voters: Vec<Voter>,
     pub high_watermark: usize,
 
-    /// Time at which the leader has synced its current log.
-    pub sync_ms: Option<i64>,
-    pub fetching: Option<Fetching>,
-    pub fetch_ms: i64,
-    /// The leader did not respond; look for a leader among the other nodes.
-    pub asks_anyone: bool,
+    /// When the next sync of a leader's log completes; `None` if no sync is scheduled.
+    pub sync_due_ms: Option<i64>,
+    pub pending_fetch: Option<PendingFetch>,
+    /// When to send the next fetch, unless one is pending.
+    pub fetch_due_ms: i64,
+    /// If set, the next fetch goes to a random node, which may know a newer leader.
+    pub last_fetch_timed_out: bool,
 
     /// The node is paused until this time without noticing it.
     pub frozen_until_ms: i64,
@@ -88,18 +90,18 @@ impl Node {
             first_election_requires_all: false,
             is_restored: false,
             quorum: None,
-            life: 0,
+            incarnation: 0,
             log: Vec::new(),
-            durable: 0,
+            durable_len: 0,
             saved: None,
             lost_end: None,
             initial_kraft_version: 1,
             initial_voters: Vec::new(),
             high_watermark: 0,
-            sync_ms: None,
-            fetching: None,
-            fetch_ms: 0,
-            asks_anyone: false,
+            sync_due_ms: None,
+            pending_fetch: None,
+            fetch_due_ms: 0,
+            last_fetch_timed_out: false,
             frozen_until_ms: 0,
             clock_percent: 90 + (random.next_u64() % 20) as i64,
             clock_offset_ms: (random.next_u64() % 1_000_000) as i64,
@@ -123,18 +125,31 @@ impl Node {
         voter(self.id, self.directory_id, self.port)
     }
 
-    pub fn now(&self, world_ms: i64) -> Now {
+    /// Returns the time on this node's clock and its log end, as input for the state machine.
+    pub fn now(&self, simulation_ms: i64) -> Now {
+        let log_end = self.log_end();
         Now {
-            ms: self.clock_offset_ms + world_ms * self.clock_percent / 100,
-            end_offset: self.log.len() as i64,
-            last_epoch: self.log.last().map_or(0, |record| record.epoch),
+            ms: self.clock_offset_ms + simulation_ms * self.clock_percent / 100,
+            end_offset: log_end.end_offset,
+            last_epoch: log_end.epoch,
         }
     }
 
-    /// Converts a time of this node's clock to simulation time.
-    pub fn world_ms(&self, own_ms: i64) -> i64 {
-        let since = own_ms.saturating_sub(self.clock_offset_ms);
-        since.saturating_mul(100).div_euclid(self.clock_percent) + 1
+    pub fn log_end(&self) -> LogPosition {
+        LogPosition {
+            epoch: self.log.last().map_or(0, |record| record.epoch),
+            end_offset: self.log.len() as i64,
+        }
+    }
+
+    /// Converts a time of this node's clock to simulation time. The result is rounded up, so that
+    /// a timer never expires before the node's clock has reached its deadline.
+    pub fn simulation_ms(&self, own_ms: i64) -> i64 {
+        let elapsed_ms = own_ms.saturating_sub(self.clock_offset_ms);
+        elapsed_ms
+            .saturating_mul(100)
+            .div_euclid(self.clock_percent)
+            + 1
     }
 
     pub fn settings(&self, seed: u64) -> Settings {
@@ -178,20 +193,21 @@ impl Node {
 
     /// Crashes the node. Some unsynced records may have reached the disk.
     pub fn crash(&mut self, random: &mut Random) {
-        let unsynced = self.log.len() - self.durable;
+        let unsynced = self.log.len() - self.durable_len;
         let written = random.next_u64() as usize % (unsynced + 1);
-        self.truncate_to_batch(self.durable + written);
+        self.truncate_to_batch(self.durable_len + written);
 
         self.quorum = None;
         self.high_watermark = 0;
-        self.sync_ms = None;
-        self.fetching = None;
-        self.life += 1;
+        self.sync_due_ms = None;
+        self.pending_fetch = None;
+        self.incarnation += 1;
     }
 
-    /// Removes the batch of a stopped node that contains `offset`, and all later ones.
-    pub fn remove_damage(&mut self, offset: usize) {
-        self.lost_end = self.lost_end.max(Some(self.now(0).log_end()));
+    /// Removes the batch of a stopped node that contains `offset`, and all later ones. The node
+    /// stores the highest position that its log has had as the end of its lost records.
+    pub fn truncate_at_damage(&mut self, offset: usize) {
+        self.lost_end = self.lost_end.max(Some(self.log_end()));
         self.truncate_to_batch(offset);
     }
 
@@ -201,16 +217,14 @@ impl Node {
         while self.log.last().is_some_and(|record| !record.ends_batch) {
             self.log.pop();
         }
-        self.durable = self.log.len();
+        self.durable_len = self.log.len();
     }
 
     /// Syncs the log. The stored end of lost records is deleted once they are durable again.
     pub fn sync(&mut self) {
-        self.durable = self.log.len();
-        if self
-            .quorum
-            .as_ref()
-            .is_some_and(|quorum| quorum.lost_end().is_none())
+        self.durable_len = self.log.len();
+        if let Some(quorum) = &self.quorum
+            && quorum.lost_end().is_none()
         {
             self.lost_end = None;
         }
@@ -219,15 +233,22 @@ impl Node {
     /// Replaces the disk with an empty one.
     pub fn lose_disk(&mut self) {
         self.log.clear();
-        self.durable = 0;
+        self.durable_len = 0;
         self.saved = None;
         self.lost_end = None;
-        self.directory_id = directory(self.id, self.life);
+        self.directory_id = directory(self.id, self.incarnation);
     }
 }
 
-fn directory(id: i32, life: u64) -> Uuid {
-    Uuid::from_u128((u128::from(life) << 32) + 1000 + u128::from(id.unsigned_abs()))
+/// Returns the index of the node with this id. Ids start at 1.
+pub fn index_of(id: i32) -> usize {
+    usize::try_from(id).unwrap() - 1
+}
+
+/// Returns a directory id that is unique for the node and the incarnation that formats the disk.
+/// Adding 1000 avoids the low ids that Kafka reserves.
+fn directory(id: i32, incarnation: u64) -> Uuid {
+    Uuid::from_u128((u128::from(incarnation) << 32) + 1000 + u128::from(id.unsigned_abs()))
 }
 
 pub fn voter(id: i32, directory_id: Uuid, port: u16) -> Voter {

@@ -2,9 +2,20 @@
 
 use super::*;
 use crate::Problem;
+use crate::raft::EpochStart;
+
+/// The `kraft.version` of the tests with voters in the log.
+const KRAFT_VERSION: i16 = 1;
+/// A leader resigns if no majority fetches within this time.
+const MAJORITY_TIMEOUT_MS: i64 = FETCH_MS * 3 / 2;
+
+/// Returns a history in which the first record of the log lists these voters.
+fn logged_voters(ids: &[i32]) -> QuorumHistory {
+    QuorumHistory::new(1, KRAFT_VERSION, voters(ids))
+}
 
 impl Node {
-    /// Node `from` has all records before `offset`.
+    /// Node `from` acknowledges all records before `offset`. Returns the high watermark.
     fn fetched_by(&mut self, from: ReplicaKey, offset: i64) -> Option<i64> {
         self.actions = self.quorum.follower_fetched(self.now, from, offset);
         self.quorum.high_watermark()
@@ -15,6 +26,7 @@ impl Node {
         self.now.last_epoch = self.quorum.leader().0;
     }
 
+    /// Syncs the leader's log. Returns the high watermark.
     fn syncs(&mut self) -> Option<i64> {
         self.actions = self.quorum.synced(self.now, self.now.end_offset);
         self.quorum.high_watermark()
@@ -35,7 +47,11 @@ fn the_high_watermark_needs_a_majority_and_a_record_of_the_epoch() {
     let mut node = Node::leader();
     node.appends(1);
     assert_eq!(node.fetched_by(key(2), END), None);
-    assert_eq!(node.fetched_by(key(3), END), None, "all of an older epoch");
+    assert_eq!(
+        node.fetched_by(key(3), END),
+        None,
+        "the majority has only records of an older epoch"
+    );
     assert_eq!(
         node.fetched_by(key(2), END + 1),
         None,
@@ -56,14 +72,14 @@ fn the_high_watermark_needs_a_majority_and_a_record_of_the_epoch() {
     assert_eq!(
         node.fetched_by(key(3), END + 2),
         Some(END + 4),
-        "never back"
+        "the high watermark never decreases"
     );
 
     let new_disk = ReplicaKey { id: 2, ..key(8) };
     assert_eq!(
         node.fetched_by(new_disk, END + 6),
         Some(END + 4),
-        "another replica than the voter"
+        "a voter with a new disk does not count"
     );
 }
 
@@ -79,66 +95,77 @@ fn followers_can_commit_records_that_the_leader_has_not_synced() {
     assert_eq!(
         node.fetched_by(key(3), i64::MAX),
         Some(END + 3),
-        "no more than there is"
+        "the offsets are limited to the log end"
     );
 }
 
 #[test]
 fn leaders_start_with_control_records() {
-    let start = |node: &Node| match &node.actions[..] {
-        [Action::Save(saved), Action::Lead(start), ..] => {
-            assert_eq!((saved.leader_id, saved.voted), (Some(1), None));
-            start.clone()
-        }
-        other => panic!("{other:?}"),
-    };
+    let start = epoch_start(&Node::leader());
 
-    let epoch_start = start(&Node::leader());
+    assert_eq!(start.epoch, EPOCH);
+    assert_eq!(start.quorum, None, "the voters are already in the log");
+    assert_eq!(start.voters, [key(1), key(2), key(3)]);
+    assert_eq!(start.granted_by, [key(1), key(3)]);
+}
+
+#[test]
+fn the_first_leader_writes_the_voters_from_formatting() {
+    let formatted = QuorumHistory::new(0, KRAFT_VERSION, voters(&[1]));
+    let node = Node::start_with(settings(), saved(None, None), formatted);
+
     assert_eq!(
-        (epoch_start.epoch, epoch_start.quorum),
-        (EPOCH, None),
-        "the voters stand in the log"
+        epoch_start(&node).quorum,
+        Some((KRAFT_VERSION, voters(&[1])))
     );
-    assert_eq!(epoch_start.voters, [key(1), key(2), key(3)]);
-    assert_eq!(epoch_start.granted_by, [key(1), key(3)]);
+}
 
-    // The first leader of a cluster writes the voters from the formatting, and a leader with a new
-    // address writes its new entry.
-    let formatted = QuorumHistory::new(0, 1, voters(&[1]));
-    let epoch_start = start(&Node::start_with(settings(), saved(None, None), formatted));
-    assert_eq!(epoch_start.quorum, Some((1, voters(&[1]))));
-
+#[test]
+fn a_leader_with_a_new_address_writes_its_new_entry() {
     let mut moved = settings();
-    moved.me.endpoints[0].1 = "elsewhere".to_owned();
-    let history = QuorumHistory::new(1, 1, voters(&[1]));
-    let epoch_start = start(&Node::start_with(moved.clone(), saved(None, None), history));
-    assert_eq!(epoch_start.quorum, Some((1, vec![moved.me])));
+    let (_, host, _) = &mut moved.me.endpoints[0];
+    *host = "elsewhere".to_owned();
+    let node = Node::start_with(moved.clone(), saved(None, None), logged_voters(&[1]));
+
+    assert_eq!(
+        epoch_start(&node).quorum,
+        Some((KRAFT_VERSION, vec![moved.me]))
+    );
+}
+
+/// Returns the start of the epoch of a node that has become the leader in the last step.
+fn epoch_start(node: &Node) -> EpochStart {
+    let [Action::Save(state), Action::Lead(start), ..] = &node.actions[..] else {
+        panic!("{:?}", node.actions)
+    };
+    assert_eq!((state.leader_id, state.voted), (Some(1), None));
+    start.clone()
 }
 
 #[test]
 fn leaders_resign_without_a_majority() {
     let mut node = Node::leader();
-    let begin = |node: &Node| {
+    let announced_to = |node: &Node| {
         node.sent()
             .iter()
             .filter(|(_, request)| matches!(request, Request::BeginQuorumEpoch { .. }))
             .map(|(to, _)| *to)
             .collect::<Vec<i32>>()
     };
-    assert_eq!(begin(&node), [2, 3]);
+    assert_eq!(announced_to(&node), [2, 3]);
 
     node.fetched_by(key(2), END);
     node.pass(FETCH_MS / 2 - 1);
-    assert_eq!(begin(&node), []);
+    assert_eq!(announced_to(&node), []);
 
     // The leader repeats BeginQuorumEpoch only for the voter that has not fetched.
     node.fetched_by(key(2), END);
     node.pass(1);
-    assert_eq!(begin(&node), [3]);
+    assert_eq!(announced_to(&node), [3]);
 
-    // Node 2 has fetched recently. Together with the leader, it forms a majority of the three
-    // voters, so the leader does not resign yet.
-    node.pass(FETCH_MS * 3 / 2 - 2);
+    // Node 2 has fetched 1 ms ago. Together with the leader, it forms a majority of the three
+    // voters, so the leader resigns only when the timeout has passed since that fetch.
+    node.pass(MAJORITY_TIMEOUT_MS - 2);
     assert!(node.quorum.is_leader());
     node.pass(1);
     assert!(!node.quorum.is_leader());
@@ -156,9 +183,11 @@ fn leaders_resign_without_a_majority() {
 }
 
 #[test]
-fn snapshots_and_news_of_itself_keep_a_leader_too() {
+fn snapshot_fetches_and_voter_updates_prevent_a_resignation() {
     let mut node = Node::established();
 
+    // Two fetch timeouts exceed the leader's timeout, so both kinds of request must count. Node 7
+    // is an observer, whose request has no effect.
     for _ in 0..5 {
         node.pass(FETCH_MS);
         node.quorum.follower_fetched_snapshot(node.now, key(3));
@@ -168,7 +197,7 @@ fn snapshots_and_news_of_itself_keep_a_leader_too() {
     }
     assert!(node.quorum.is_leader());
 
-    node.pass(FETCH_MS * 3 / 2);
+    node.pass(MAJORITY_TIMEOUT_MS);
     assert!(!node.quorum.is_leader());
 }
 
@@ -192,13 +221,13 @@ fn only_the_leader_of_the_epoch_serves() {
     );
 }
 
-fn code<T>(result: Result<T, Problem>) -> ErrorCode {
+fn error_code<T>(result: Result<T, Problem>) -> ErrorCode {
     result.err().map_or(ErrorCode::None, |problem| problem.code)
 }
 
 #[test]
 fn voters_are_added_with_apache_kafkas_errors() {
-    let add = |node: &mut Node, voter: Voter| code(node.quorum.add_voter(node.now, voter));
+    let add = |node: &mut Node, voter: Voter| error_code(node.quorum.add_voter(node.now, voter));
     assert_eq!(
         add(&mut Node::follower(), voter(4)),
         ErrorCode::NotLeaderOrFollower
@@ -227,13 +256,13 @@ fn voters_are_added_with_apache_kafkas_errors() {
     assert_eq!(add(&mut node, voter(4)), ErrorCode::None);
     assert_eq!(add(&mut node, voter(3)), ErrorCode::DuplicateVoter);
 
-    let strange: [fn(&mut Voter); 4] = [
+    let invalid_changes: [fn(&mut Voter); 4] = [
         |voter| voter.directory_id = Uuid::nil(),
         |voter| voter.endpoints[0].0 = "OTHER".to_owned(),
         |voter| voter.kraft_versions = (0, 0),
         |voter| voter.id = -1,
     ];
-    for change in strange {
+    for change in invalid_changes {
         let mut voter = voter(4);
         change(&mut voter);
         assert_eq!(
@@ -253,11 +282,11 @@ fn one_change_of_the_voters_at_a_time() {
     node.quorum.voters_appended(node.now, END + 1, added);
 
     assert_eq!(
-        code(node.quorum.remove_voter(key(3))),
+        error_code(node.quorum.remove_voter(key(3))),
         ErrorCode::RequestTimedOut
     );
     assert_eq!(
-        code(node.quorum.update_voter(node.now, voter(2))),
+        error_code(node.quorum.update_voter(node.now, voter(2))),
         ErrorCode::RequestTimedOut
     );
 
@@ -267,40 +296,46 @@ fn one_change_of_the_voters_at_a_time() {
     assert_eq!(node.fetched_by(key(4), END + 2), Some(END + 2));
 
     assert_eq!(
-        code(node.quorum.remove_voter(key(9))),
+        error_code(node.quorum.remove_voter(key(9))),
         ErrorCode::VoterNotFound
     );
     assert_eq!(
-        code(node.quorum.remove_voter(ReplicaKey { id: 3, ..key(9) })),
+        error_code(node.quorum.remove_voter(ReplicaKey { id: 3, ..key(9) })),
         ErrorCode::VoterNotFound
     );
     assert_eq!(node.quorum.remove_voter(key(3)), Ok(voters(&[1, 2, 4])));
+}
 
-    let mut lone = Node::start(saved(None, None), voters(&[1]));
-    lone.appends(1);
-    lone.syncs();
+#[test]
+fn the_last_voter_cannot_be_removed() {
+    let mut sole_voter = Node::start(saved(None, None), voters(&[1]));
+    sole_voter.appends(1);
+    sole_voter.syncs();
 
     assert_eq!(
-        code(lone.quorum.remove_voter(key(1))),
-        ErrorCode::VoterNotFound,
-        "the last voter cannot be removed"
+        error_code(sole_voter.quorum.remove_voter(key(1))),
+        ErrorCode::VoterNotFound
     );
 }
 
 #[test]
 fn a_single_leader_remains_leader_when_a_voter_is_added() {
-    let mut lone = Node::start(saved(None, None), voters(&[1]));
-    lone.appends(1);
-    lone.syncs();
-    lone.pass(10 * FETCH_MS);
+    let mut sole_voter = Node::start(saved(None, None), voters(&[1]));
+    sole_voter.appends(1);
+    sole_voter.syncs();
+    sole_voter.pass(10 * FETCH_MS);
 
-    lone.appends(1);
-    lone.quorum
-        .voters_appended(lone.now, END + 1, voters(&[1, 2]));
-    assert!(lone.quorum.is_leader());
+    sole_voter.appends(1);
+    sole_voter
+        .quorum
+        .voters_appended(sole_voter.now, END + 1, voters(&[1, 2]));
+    assert!(sole_voter.quorum.is_leader());
 
-    lone.pass(10 * FETCH_MS);
-    assert!(!lone.quorum.is_leader(), "the other one never came");
+    sole_voter.pass(10 * FETCH_MS);
+    assert!(
+        !sole_voter.quorum.is_leader(),
+        "the new voter has never fetched"
+    );
 }
 
 #[test]
@@ -333,10 +368,10 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
 }
 
 #[test]
-fn a_removed_leader_resigns_after_the_commit() {
-    // Node 2 lacks the record and needs the vote of node 1. Node 1 has a longer log and cannot vote
-    // for it.
-    let mut history = QuorumHistory::new(1, 1, voters(&[1, 2]));
+fn a_removed_voter_is_elected_to_commit_its_removal_and_then_resigns() {
+    // Only node 1 has the record that removes it. Node 2 still needs the vote of node 1, but cannot
+    // get it with its shorter log. Node 1 therefore has to run for leader itself.
+    let mut history = logged_voters(&[1, 2]);
     history.add_voters(END - 1, voters(&[2]));
     let mut node = Node::start_with(settings(), saved(None, None), history);
     node.pass(2 * ELECTION_MS);
@@ -350,9 +385,10 @@ fn a_removed_leader_resigns_after_the_commit() {
     assert_eq!(
         node.quorum.leader().0,
         EPOCH,
-        "no new epoch without a trial"
+        "a removed voter must not skip the pre-vote"
     );
 
+    // Node 2 grants the pre-vote, and then the vote.
     node.hears_vote(2, true);
     node.hears_vote(2, true);
     assert!(node.quorum.is_leader() && !node.quorum.is_voter());
@@ -360,6 +396,7 @@ fn a_removed_leader_resigns_after_the_commit() {
         |action: &Action| matches!(action, Action::Lead(start) if start.quorum.is_none());
     assert!(node.actions.iter().any(is_start), "{:?}", node.actions);
 
+    // The first record of the new epoch also commits the removal, so the leader resigns.
     node.appends(1);
     assert_eq!(node.syncs(), None, "its own copy does not count");
     assert_eq!(node.fetched_by(key(2), END + 1), Some(END + 1));
@@ -392,6 +429,7 @@ fn leaders_respond_until_they_resign() {
     assert!(!node.quorum.is_leader());
 }
 
+/// Returns three voters from `controller.quorum.voters`, which have no directory ids.
 fn static_voters() -> QuorumHistory {
     let mut voters = voters(&[1, 2, 3]);
     for voter in &mut voters {
@@ -427,112 +465,116 @@ fn static_voters_are_written_after_all_have_sent_their_endpoints() {
     node.syncs();
     assert_eq!(node.fetched_by(key(2), END + 1), Some(END + 1));
     assert_eq!(
-        code(node.quorum.remove_voter(key(2))),
+        error_code(node.quorum.remove_voter(key(2))),
         ErrorCode::UnsupportedVersion
     );
 
-    for (id, after) in [(2, ErrorCode::InvalidUpdateVersion), (3, ErrorCode::None)] {
+    for (id, upgrade_error) in [(2, ErrorCode::InvalidUpdateVersion), (3, ErrorCode::None)] {
         let (appended, _) = node.quorum.update_voter(node.now, voter(id)).unwrap();
-        assert_eq!(appended, None, "only the leader knows");
-        assert_eq!(code(node.quorum.upgrade()), after);
+        assert_eq!(appended, None, "static voters are kept only in memory");
+        assert_eq!(error_code(node.quorum.upgrade()), upgrade_error);
     }
     assert_eq!(node.quorum.upgrade(), Ok(voters(&[1, 2, 3])));
 
     assert_eq!(
-        code(node.quorum.update_voter(node.now, voter(4))),
+        error_code(node.quorum.update_voter(node.now, voter(4))),
         ErrorCode::VoterNotFound
     );
 }
 
+/// Returns a follower of node 2 at the time when it sends its first update to the leader: one fetch
+/// timeout after its start.
+fn follower_with_due_update(settings: Settings, history: QuorumHistory) -> Node {
+    let mut node = Node::start_with(settings, saved(Some(2), None), history);
+    assert_eq!(node.sent(), []);
+
+    // A fetch just before the timeout keeps the node from starting a pre-vote.
+    node.pass(FETCH_MS - 1);
+    node.quorum.fetched(node.now, None);
+    node.pass(1);
+    node
+}
+
+fn auto_join_settings() -> Settings {
+    Settings {
+        auto_join: true,
+        ..settings()
+    }
+}
+
 #[test]
-fn followers_send_their_endpoints_to_the_leader() {
-    let requests_of = |settings: Settings, history: QuorumHistory| {
-        let mut node = Node::start_with(settings, saved(Some(2), None), history);
-        assert_eq!(node.sent(), []);
-
-        node.pass(FETCH_MS - 1);
-        node.quorum.fetched(node.now, None);
-        node.pass(1);
-
-        let sent = node.sent();
-        assert!(sent.iter().all(|(to, _)| *to == 2));
-        let requests: Vec<Request> = sent
-            .into_iter()
-            .map(|(_, request)| request.clone())
-            .collect();
-        (requests, node)
-    };
-    let in_log = |ids: &[i32]| QuorumHistory::new(1, 1, voters(ids));
-    let update = |voter| Request::UpdateRaftVoter {
-        epoch: EPOCH,
-        voter,
-    };
-
-    assert_eq!(
-        requests_of(settings(), in_log(&[1, 2, 3])).0,
-        [],
-        "all as it is known"
-    );
+fn a_voter_sends_its_endpoints_to_the_leader_only_if_they_have_changed() {
+    let node = follower_with_due_update(settings(), logged_voters(&[1, 2, 3]));
+    assert_eq!(node.sent(), []);
 
     let mut moved = settings();
-    moved.me.endpoints[0].2 = 9094;
-    assert_eq!(
-        requests_of(moved.clone(), in_log(&[1, 2, 3])).0,
-        [update(moved.me)]
-    );
-
-    // With static voters, the leader keeps this node's data only in memory, so the data is sent
-    // once per leader epoch.
-    let (requests, mut node) = requests_of(settings(), static_voters());
-    assert_eq!(requests, [update(voter(1))]);
-
-    let Some(Action::Send(call)) = node.actions.pop() else {
-        panic!("{requests:?}")
+    let (_, _, port) = &mut moved.me.endpoints[0];
+    *port = 9094;
+    let node = follower_with_due_update(moved.clone(), logged_voters(&[1, 2, 3]));
+    let update = Request::UpdateRaftVoter {
+        epoch: EPOCH,
+        voter: moved.me,
     };
+    assert_eq!(node.sent(), [(2, &update)]);
+}
+
+/// The leader keeps the data of static voters only in memory, so each new leader needs it.
+#[test]
+fn a_static_voter_sends_its_endpoints_once_to_each_leader() {
+    let mut node = follower_with_due_update(settings(), static_voters());
+    let update = Request::UpdateRaftVoter {
+        epoch: EPOCH,
+        voter: voter(1),
+    };
+    assert_eq!(node.sent(), [(2, &update)]);
+
+    let call = node.first_call().unwrap();
     let response = Response::Partition(node.response(ErrorCode::None));
     node.quorum.call_completed(node.now, &call, response);
     node.pass(FETCH_MS - 1);
     assert_eq!(node.sent(), []);
+}
 
-    let joins = Settings {
-        auto_join: true,
-        ..settings()
-    };
-    assert_eq!(requests_of(settings(), in_log(&[2, 3])).0, []);
+#[test]
+fn an_observer_asks_to_become_a_voter_only_with_auto_join() {
+    let node = follower_with_due_update(settings(), logged_voters(&[2, 3]));
+    assert_eq!(node.sent(), []);
 
+    let node = follower_with_due_update(auto_join_settings(), logged_voters(&[2, 3]));
     let add = Request::AddRaftVoter { voter: voter(1) };
-    assert_eq!(requests_of(joins.clone(), in_log(&[2, 3])).0, [add]);
+    assert_eq!(node.sent(), [(2, &add)]);
+}
 
-    // The voters contain this node with the ID of another directory, which must be removed first.
-    let mut before = voters(&[1, 2, 3]);
-    before[0].directory_id = key(9).directory_id;
+#[test]
+fn a_node_with_a_new_disk_removes_its_old_entry_before_it_joins() {
+    let mut with_old_disk = voters(&[1, 2, 3]);
+    with_old_disk[0].directory_id = key(9).directory_id;
     let remove = Request::RemoveRaftVoter {
-        voter: ReplicaKey::of(&before[0]),
+        voter: ReplicaKey::of(&with_old_disk[0]),
     };
-    assert_eq!(
-        requests_of(joins, QuorumHistory::new(1, 1, before)).0,
-        [remove]
-    );
+
+    let history = QuorumHistory::new(1, KRAFT_VERSION, with_old_disk);
+    let node = follower_with_due_update(auto_join_settings(), history);
+    assert_eq!(node.sent(), [(2, &remove)]);
 }
 
 #[test]
 fn a_removed_voter_joins_again_only_if_the_removal_preceded_its_start() {
-    for (high_watermark, joins) in [(END, false), (END + 1, true)] {
-        let settings = Settings {
-            auto_join: true,
-            ..settings()
-        };
-        let history = QuorumHistory::new(1, 1, voters(&[1, 2, 3]));
-        let mut node = Node::start_with(settings, saved(Some(2), None), history);
+    // The record at offset `END` removes node 1. If the first high watermark that the node receives
+    // already includes it, the node has not been a voter since its start.
+    for (first_high_watermark, joins_again) in [(END, false), (END + 1, true)] {
+        let history = logged_voters(&[1, 2, 3]);
+        let mut node = Node::start_with(auto_join_settings(), saved(Some(2), None), history);
         node.pass(FETCH_MS - 1);
-        node.quorum.fetched(node.now, Some(high_watermark));
+        node.quorum.fetched(node.now, Some(first_high_watermark));
 
+        // The node fetches the record of its removal.
         node.now.end_offset += 1;
         node.quorum.voters_appended(node.now, END, voters(&[2, 3]));
         node.quorum.fetched(node.now, Some(END + 1));
         node.pass(1);
 
         let add = Request::AddRaftVoter { voter: voter(1) };
-        assert_eq!(node.sent().contains(&(2, &add)), joins);
+        assert_eq!(node.sent().contains(&(2, &add)), joins_again);
     }
 }

@@ -22,6 +22,7 @@ fn the_leadership_is_offered_only_to_a_majority_that_fetches() {
     let mut node = Node::leader();
     assert_eq!(offer(&mut node, &[2, 3]), [2, 3]);
 
+    // The last fetch of node 3 is now too old, and node 2 alone is not a majority.
     node.pass(FETCH_MS + 1);
     assert_eq!(offer(&mut node, &[2]), []);
 
@@ -45,6 +46,7 @@ fn a_voter_follows_the_leader_again_if_its_pre_vote_fails() {
 
 #[test]
 fn voters_that_start_at_once_do_not_split_the_vote() {
+    // Leader 2 names no successors, so nodes 0 and 1 both start a pre-vote.
     let mut node = Node::start(saved(Some(2), None), voters(&[0, 1, 2]));
     node.quorum
         .end_quorum_epoch(node.now, &claim(EPOCH, 2), &[]);
@@ -56,6 +58,8 @@ fn voters_that_start_at_once_do_not_split_the_vote() {
     let (_, is_granted) = node.votes(request);
     assert!(is_granted);
 
+    // Node 1 has withdrawn in favor of the lower id. It starts no election in a new epoch, although
+    // its own pre-vote is granted too.
     node.hears_vote(0, true);
     assert_eq!(node.quorum.leader().0, EPOCH);
 }

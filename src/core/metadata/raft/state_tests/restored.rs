@@ -1,15 +1,24 @@
-//! Tests of a voter whose log ends before records that it has acknowledged.
+//! Tests of a voter with a *short log*: it ends at `END`, but the voter has acknowledged records up
+//! to `LOST_END`. The records between the two offsets are its *lost records*.
+//!
+//! A voter that may *give up* lost records learns the log ends of the other voters from their vote
+//! requests. Once it knows all of them, it stops waiting for the records that no voter has.
 
 use super::*;
 use crate::raft::LogPosition;
 
 const LOST_END: i64 = END + 5;
 
-fn short_voter(may_give_up_lost: bool, ids: &[i32]) -> Node {
-    short_voter_with(may_give_up_lost, ids, saved(None, None))
+fn voter_that_may_give_up(ids: &[i32]) -> Node {
+    voter_that_may_give_up_with(ids, saved(None, None))
 }
 
-fn short_voter_with(may_give_up_lost: bool, ids: &[i32], state: PersistedState) -> Node {
+fn voter_that_may_give_up_with(ids: &[i32], state: PersistedState) -> Node {
+    let may_give_up_lost = true;
+    voter_with_short_log(may_give_up_lost, ids, state)
+}
+
+fn voter_with_short_log(may_give_up_lost: bool, ids: &[i32], state: PersistedState) -> Node {
     let lost_end = LogPosition {
         epoch: EPOCH - 1,
         end_offset: LOST_END,
@@ -22,8 +31,9 @@ fn short_voter_with(may_give_up_lost: bool, ids: &[i32], state: PersistedState) 
     Node::start_with(settings, state, QuorumHistory::new(1, 1, voters(ids)))
 }
 
-/// Returns whether the node grants a pre-vote to node `id`, whose log ends at `end_offset`.
-fn grants(node: &mut Node, id: i32, end_offset: i64) -> bool {
+/// Sends a pre-vote request of node `id`, from which the node learns that the sender's log ends at
+/// `end_offset`. Returns whether the pre-vote is granted.
+fn request_pre_vote(node: &mut Node, id: i32, end_offset: i64) -> bool {
     let request = VoteRequest {
         candidate: key(id),
         end_offset,
@@ -35,21 +45,24 @@ fn grants(node: &mut Node, id: i32, end_offset: i64) -> bool {
 #[test]
 fn a_short_log_votes_for_the_longest_one_when_it_knows_all_voters() {
     for may_give_up_lost in [true, false] {
-        let mut node = short_voter(may_give_up_lost, &[1, 2, 3]);
-        assert!(!grants(&mut node, 4, END), "node 4 is no voter");
+        let mut node = voter_with_short_log(may_give_up_lost, &[1, 2, 3], saved(None, None));
+        assert!(!request_pre_vote(&mut node, 4, END), "node 4 is no voter");
         assert!(
-            !grants(&mut node, 3, END + 1),
+            !request_pre_vote(&mut node, 3, END + 1),
             "voter 2 may have the records"
         );
 
-        assert_eq!(grants(&mut node, 2, END + 2), may_give_up_lost);
-        assert!(!grants(&mut node, 3, END + 1), "voter 2 has more records");
+        assert_eq!(request_pre_vote(&mut node, 2, END + 2), may_give_up_lost);
+        assert!(
+            !request_pre_vote(&mut node, 3, END + 1),
+            "voter 2 has more records"
+        );
     }
 }
 
 #[test]
 fn a_short_log_is_a_candidate_only_with_the_pre_votes_of_all_voters() {
-    let mut node = short_voter(true, &[1, 2, 3]);
+    let mut node = voter_that_may_give_up(&[1, 2, 3]);
     node.pass(2 * ELECTION_MS);
 
     node.hears_vote(2, true);
@@ -61,16 +74,16 @@ fn a_short_log_is_a_candidate_only_with_the_pre_votes_of_all_voters() {
 
 #[test]
 fn a_short_log_without_other_voters_does_not_elect_itself() {
-    let mut node = short_voter(true, &[1]);
+    let mut node = voter_that_may_give_up(&[1]);
     node.pass(2 * ELECTION_MS);
 
-    assert!(!grants(&mut node, 2, END));
+    assert!(!request_pre_vote(&mut node, 2, END));
     assert!(!node.quorum.is_leader());
 }
 
 #[test]
 fn a_majority_suffices_once_the_lost_records_are_fetched() {
-    let mut node = short_voter(true, &[1, 2, 3]);
+    let mut node = voter_that_may_give_up(&[1, 2, 3]);
     node.now.end_offset = LOST_END;
     node.pass(2 * ELECTION_MS);
 
@@ -80,18 +93,20 @@ fn a_majority_suffices_once_the_lost_records_are_fetched() {
 
 #[test]
 fn the_log_end_of_a_silent_voter_expires() {
-    let mut node = short_voter(true, &[1, 2, 3]);
-    assert!(!grants(&mut node, 3, END));
+    let mut node = voter_that_may_give_up(&[1, 2, 3]);
+    assert!(!request_pre_vote(&mut node, 3, END));
 
+    // A log end is valid for four election timeouts, a fetch timeout and the maximum backoff, which
+    // is 7 seconds here. The first pause is longer than that, and the second one is shorter.
     node.pass(10 * ELECTION_MS);
     assert!(
-        !grants(&mut node, 2, END + 2),
+        !request_pre_vote(&mut node, 2, END + 2),
         "voter 3 may have fetched the records"
     );
 
     node.pass(4 * ELECTION_MS + FETCH_MS);
     assert!(
-        grants(&mut node, 3, END + 2),
+        request_pre_vote(&mut node, 3, END + 2),
         "the request of voter 2 is recent"
     );
 }
@@ -105,10 +120,10 @@ fn no_records_are_given_up_if_the_saved_state_names_an_unknown_voter() {
         (Some(2), Some(2), true),
         (None, abstention, true),
     ] {
-        let mut node = short_voter_with(true, &[1, 2, 3], saved(leader_id, voted));
-        assert!(!grants(&mut node, 3, END));
+        let mut node = voter_that_may_give_up_with(&[1, 2, 3], saved(leader_id, voted));
+        assert!(!request_pre_vote(&mut node, 3, END));
         assert_eq!(
-            grants(&mut node, 2, END),
+            request_pre_vote(&mut node, 2, END),
             gives_up,
             "{leader_id:?} {voted:?}"
         );

@@ -1,38 +1,87 @@
 //! Tests of votes in each state, of the accepted leaders, and of the responses.
 
 use super::*;
+use crate::raft::FetchFrom;
 
-type Make = fn() -> Node;
+/// The high watermark in the responses of the leader. Its value does not affect these tests.
+const HIGH_WATERMARK: i64 = 3;
+/// Delay of the first voter's pre-vote after the leader has refused a connection.
+const REFUSAL_DELAY_MS: i64 = 20;
+
+type NodeFactory = fn() -> Node;
 
 /// A follower that has received a response from its leader.
-fn settled() -> Node {
+fn active_follower() -> Node {
     let mut node = Node::follower();
-    node.quorum.fetched(node.now, Some(3));
+    node.quorum.fetched(node.now, Some(HIGH_WATERMARK));
     node
 }
 
 /// A prospective node that still knows its leader, because its fetch timeout has expired.
-fn doubtful() -> Node {
-    let mut node = settled();
+fn prospective_with_leader() -> Node {
+    let mut node = active_follower();
     node.pass(FETCH_MS);
     node
 }
 
+/// A node without a leader that has voted for node `id`.
 fn voted(id: i32) -> Node {
     Node::start(saved(None, Some(id)), voters(&[1, 2, 3]))
 }
 
+/// Asserts that the last step has sent pre-vote requests to both other voters, and nothing else.
+#[track_caller]
+fn assert_requests_pre_votes(node: &Node, epoch: i32) {
+    let request = Request::Vote {
+        epoch,
+        last_epoch: EPOCH - 1,
+        end_offset: END,
+        pre_vote: true,
+    };
+    assert_eq!(node.sent(), [(2, &request), (3, &request)]);
+}
+
+/// Asserts that the last step has sent vote requests to both other voters, and nothing else.
+#[track_caller]
+fn assert_requests_votes(node: &Node, epoch: i32) {
+    let request = Request::Vote {
+        epoch,
+        last_epoch: EPOCH - 1,
+        end_offset: END,
+        pre_vote: false,
+    };
+    assert_eq!(node.sent(), [(2, &request), (3, &request)]);
+}
+
+/// Passes a Fetch response that names a leader to the node. Returns whether the node may use the
+/// records of the response.
+fn receive_fetch_response(node: &mut Node, error: ErrorCode, epoch: i32, leader_id: i32) -> bool {
+    let response = PartitionResponse {
+        epoch,
+        leader_id: Some(leader_id),
+        ..node.response(error)
+    };
+    let (is_valid, actions) = node.quorum.update_leader(node.now, &response);
+    node.actions = actions;
+    is_valid
+}
+
 #[test]
 fn each_state_votes_as_it_does_in_apache_kafka() {
-    let states: [(&str, Make, bool, bool); 11] = [
+    let states: [(&str, NodeFactory, bool, bool); 11] = [
         // State, whether it grants a pre-vote, and whether it grants a vote.
         ("unattached", Node::unattached, true, true),
         ("has voted for another", || voted(2), true, false),
         ("has voted for it", || voted(3), true, true),
         ("follower that has not fetched", Node::follower, true, false),
-        ("follower", settled, false, false),
+        ("follower", active_follower, false, false),
         ("prospective", Node::prospective, true, true),
-        ("prospective with a leader", doubtful, true, false),
+        (
+            "prospective with a leader",
+            prospective_with_leader,
+            true,
+            false,
+        ),
         ("candidate", Node::candidate, true, false),
         ("candidate before a restart", || voted(1), true, false),
         ("leader", Node::leader, false, false),
@@ -43,7 +92,7 @@ fn each_state_votes_as_it_does_in_apache_kafka() {
         assert_eq!(
             state().votes(pre_vote(EPOCH)),
             (ErrorCode::None, grants_pre_vote),
-            "{name}, on trial"
+            "{name}, pre-vote"
         );
         assert_eq!(
             state().votes(vote(EPOCH)),
@@ -58,7 +107,7 @@ fn each_state_votes_as_it_does_in_apache_kafka() {
         assert_eq!(
             state().votes(pre_vote(EPOCH + 1)),
             (ErrorCode::None, true),
-            "{name}, new trial"
+            "{name}, pre-vote in a new epoch"
         );
 
         let behind = VoteRequest {
@@ -74,7 +123,7 @@ fn each_state_votes_as_it_does_in_apache_kafka() {
         assert_eq!(
             node.quorum.leader(),
             (EPOCH + 1, None),
-            "{name} takes the epoch all the same"
+            "{name} adopts the epoch despite the rejection"
         );
     }
 }
@@ -110,7 +159,7 @@ fn a_vote_is_saved_before_it_is_given() {
 
 #[test]
 fn votes_are_refused_with_apache_kafkas_errors() {
-    let refused = |epoch, change: fn(&mut VoteRequest), error| {
+    let assert_refused = |epoch, change: fn(&mut VoteRequest), error| {
         let mut request = vote(epoch);
         change(&mut request);
         let mut node = Node::follower();
@@ -123,9 +172,9 @@ fn votes_are_refused_with_apache_kafkas_errors() {
         response
     };
 
-    let response = refused(
+    let response = assert_refused(
         EPOCH - 1,
-        |r| r.last_epoch = 0,
+        |request| request.last_epoch = 0,
         ErrorCode::FencedLeaderEpoch,
     );
     assert_eq!((response.epoch, response.leader_id), (EPOCH, Some(2)));
@@ -134,29 +183,49 @@ fn votes_are_refused_with_apache_kafkas_errors() {
         Some("node-2")
     );
 
-    refused(EPOCH, |r| r.last_epoch = EPOCH, ErrorCode::InvalidRequest);
-    refused(EPOCH, |r| r.last_epoch = -1, ErrorCode::InvalidRequest);
-    refused(EPOCH, |r| r.end_offset = -1, ErrorCode::InvalidRequest);
-    refused(EPOCH, |r| r.candidate.id = -1, ErrorCode::InvalidRequest);
+    assert_refused(
+        EPOCH,
+        |request| request.last_epoch = EPOCH,
+        ErrorCode::InvalidRequest,
+    );
+    assert_refused(
+        EPOCH,
+        |request| request.last_epoch = -1,
+        ErrorCode::InvalidRequest,
+    );
+    assert_refused(
+        EPOCH,
+        |request| request.end_offset = -1,
+        ErrorCode::InvalidRequest,
+    );
+    assert_refused(
+        EPOCH,
+        |request| request.candidate.id = -1,
+        ErrorCode::InvalidRequest,
+    );
     // Invalid requests are rejected in any epoch.
-    refused(EPOCH - 1, |r| r.end_offset = -1, ErrorCode::InvalidRequest);
+    assert_refused(
+        EPOCH - 1,
+        |request| request.end_offset = -1,
+        ErrorCode::InvalidRequest,
+    );
 
     // The node adopts the epoch of the candidate, although the request is addressed to another
     // voter.
-    let response = refused(
+    let response = assert_refused(
         EPOCH + 1,
-        |r| r.voter = Some(key(2)),
+        |request| request.voter = Some(key(2)),
         ErrorCode::InvalidVoterKey,
     );
     assert_eq!((response.epoch, response.leader_id), (EPOCH + 1, None));
 
-    let old_disk = |r: &mut VoteRequest| {
-        r.voter = Some(ReplicaKey {
+    let old_disk = |request: &mut VoteRequest| {
+        request.voter = Some(ReplicaKey {
             id: 1,
             directory_id: key(7).directory_id,
         });
     };
-    refused(EPOCH + 1, old_disk, ErrorCode::InvalidVoterKey);
+    assert_refused(EPOCH + 1, old_disk, ErrorCode::InvalidVoterKey);
 
     // In a pre-vote the candidate still has the epoch of its last records.
     let mut node = Node::unattached();
@@ -198,7 +267,7 @@ fn nodes_follow_an_announced_leader() {
     ));
 
     assert_eq!(node.begins(claim(EPOCH, 2)), ErrorCode::None);
-    assert_eq!(node.actions, [], "nothing new");
+    assert_eq!(node.actions, [], "a repeated request causes no actions");
 
     assert_eq!(
         node.begins(claim(EPOCH - 1, 3)),
@@ -221,7 +290,7 @@ fn nodes_follow_an_announced_leader() {
     assert_eq!(
         node.quorum.leader(),
         (EPOCH + 1, Some(3)),
-        "it leads all the same"
+        "the leader is adopted despite the error"
     );
 }
 
@@ -229,7 +298,7 @@ fn nodes_follow_an_announced_leader() {
 fn unknown_leaders_need_an_endpoint() {
     let mut node = Node::unattached();
     assert_eq!(node.begins(claim(EPOCH, 7)), ErrorCode::None);
-    assert_eq!(node.quorum.fetch_from(), super::super::FetchFrom::AnyVoter);
+    assert_eq!(node.quorum.fetch_from(), FetchFrom::AnyVoter);
 
     let address = ottla_config::Address {
         host: "node-7".to_owned(),
@@ -241,13 +310,15 @@ fn unknown_leaders_need_an_endpoint() {
     };
 
     assert_eq!(node.begins(claim), ErrorCode::None);
-    let leader = super::super::FetchFrom::Leader { id: 7, address };
+    let leader = FetchFrom::Leader { id: 7, address };
     assert_eq!(node.quorum.fetch_from(), leader);
 }
 
 #[test]
 fn the_preferred_successor_starts_its_election_first() {
-    // The maximum delay is 1000 ms, as for followers in Apache Kafka.
+    // Each case has the preferred successors and the delay of node 1. The first successor starts at
+    // once, and the delay doubles with each position up to 500 ms for the last one. A voter that is
+    // not listed waits for the maximum of 1000 ms, as in Apache Kafka.
     let cases: [(&[i32], i64); 6] = [
         (&[], 0),
         (&[1, 3], 0),
@@ -257,7 +328,7 @@ fn the_preferred_successor_starts_its_election_first() {
         (&[3, 4], 1000),
     ];
     for (order, wait_ms) in cases {
-        let mut node = settled();
+        let mut node = active_follower();
         let preferred: Vec<ReplicaKey> = order.iter().copied().map(key).collect();
 
         let (response, actions) =
@@ -275,41 +346,27 @@ fn the_preferred_successor_starts_its_election_first() {
             node.pass(wait_ms);
         }
 
-        assert!(matches!(
-            node.sent()[..],
-            [
-                (
-                    2,
-                    Request::Vote {
-                        pre_vote: true,
-                        epoch: EPOCH,
-                        ..
-                    }
-                ),
-                (3, _)
-            ]
-        ));
+        assert_requests_pre_votes(&node, EPOCH);
     }
 }
 
 #[test]
 fn the_quorum_state_determines_the_state_after_a_restart() {
-    let restart = |saved: PersistedState, leader: (i32, Option<i32>), follows: bool| {
-        let node = Node::start(saved, voters(&[1, 2, 3]));
-        let fetches_from_leader = matches!(
-            node.quorum.fetch_from(),
-            super::super::FetchFrom::Leader { .. }
-        );
-        assert_eq!(
-            (node.quorum.leader(), fetches_from_leader),
-            (leader, follows)
-        );
-        node
-    };
+    let restart = |state: PersistedState| Node::start(state, voters(&[1, 2, 3]));
+    let is_following = |node: &Node| matches!(node.quorum.fetch_from(), FetchFrom::Leader { .. });
 
-    restart(saved(None, None), (EPOCH, None), false);
-    restart(saved(Some(2), None), (EPOCH, Some(2)), true);
-    restart(saved(Some(7), None), (EPOCH, Some(7)), false);
+    let node = restart(saved(None, None));
+    assert_eq!(node.quorum.leader(), (EPOCH, None));
+    assert!(!is_following(&node));
+
+    let node = restart(saved(Some(2), None));
+    assert_eq!(node.quorum.leader(), (EPOCH, Some(2)));
+    assert!(is_following(&node));
+
+    // Node 7 is not a voter, so its address is unknown.
+    let node = restart(saved(Some(7), None));
+    assert_eq!(node.quorum.leader(), (EPOCH, Some(7)));
+    assert!(!is_following(&node));
 
     // If the log is ahead of the saved state, the epoch of the log is used, and its leader is
     // unknown.
@@ -317,10 +374,14 @@ fn the_quorum_state_determines_the_state_after_a_restart() {
         epoch: EPOCH - 2,
         ..saved(Some(2), None)
     };
-    restart(old, (EPOCH - 1, None), false);
+    let node = restart(old);
+    assert_eq!(node.quorum.leader(), (EPOCH - 1, None));
+    assert!(!is_following(&node));
 
     // A restarted leader sends EndQuorumEpoch, and starts a new epoch for the next election.
-    let mut node = restart(saved(Some(1), None), (EPOCH, Some(1)), false);
+    let mut node = restart(saved(Some(1), None));
+    assert_eq!(node.quorum.leader(), (EPOCH, Some(1)));
+    assert!(!is_following(&node));
     assert!(matches!(
         node.sent()[..],
         [
@@ -351,25 +412,12 @@ fn a_lone_voter_leads_without_waiting() {
 
 #[test]
 fn elections_start_with_a_pre_vote() {
-    let mut node = settled();
+    let mut node = active_follower();
     node.pass(FETCH_MS - 1);
     assert_eq!(node.sent(), []);
 
     node.pass(1);
-    assert!(matches!(
-        node.sent()[..],
-        [
-            (
-                2,
-                Request::Vote {
-                    pre_vote: true,
-                    epoch: EPOCH,
-                    ..
-                }
-            ),
-            (3, _)
-        ]
-    ));
+    assert_requests_pre_votes(&node, EPOCH);
 
     // The other voters still have a leader, so they reject the pre-vote.
     node.hears_vote(2, false);
@@ -377,7 +425,7 @@ fn elections_start_with_a_pre_vote() {
     assert_eq!(node.quorum.leader(), (EPOCH, Some(2)));
     assert!(matches!(
         node.quorum.fetch_from(),
-        super::super::FetchFrom::Leader { id: 2, .. }
+        FetchFrom::Leader { id: 2, .. }
     ));
 
     // The next pre-vote succeeds, so the node becomes a candidate in a new epoch.
@@ -391,19 +439,7 @@ fn elections_start_with_a_pre_vote() {
     };
     assert_eq!(node.actions.first(), Some(&Action::Save(candidate)));
 
-    assert!(matches!(
-        node.sent()[..],
-        [
-            (
-                2,
-                Request::Vote {
-                    pre_vote: false,
-                    ..
-                }
-            ),
-            (3, _)
-        ]
-    ));
+    assert_requests_votes(&node, EPOCH + 1);
 
     // The election is lost. The node waits for its election timeout, and starts a pre-vote in the
     // same epoch.
@@ -411,10 +447,7 @@ fn elections_start_with_a_pre_vote() {
     node.hears_vote(3, false);
     assert_eq!(node.sent(), []);
     node.pass(2 * ELECTION_MS);
-    assert!(matches!(
-        node.sent()[..],
-        [(2, Request::Vote { pre_vote: true, .. }), (3, _)]
-    ));
+    assert_requests_pre_votes(&node, EPOCH + 1);
     assert_eq!(node.quorum.leader(), (EPOCH + 1, None));
 }
 
@@ -426,19 +459,7 @@ fn voters_without_pre_vote_get_vote_requests() {
     node.actions = node
         .quorum
         .call_completed(node.now, &call, Response::Unsupported);
-    assert!(matches!(
-        node.sent()[..],
-        [
-            (
-                2,
-                Request::Vote {
-                    pre_vote: false,
-                    ..
-                }
-            ),
-            (3, _)
-        ]
-    ));
+    assert_requests_votes(&node, EPOCH + 1);
 
     // A duplicate response has no effect, because the node is already a candidate.
     let epoch = node.quorum.leader().0;
@@ -448,83 +469,72 @@ fn voters_without_pre_vote_get_vote_requests() {
 }
 
 #[test]
-fn responses_contain_the_leader() {
-    let from = |node: &Node, error, epoch, leader_id| PartitionResponse {
-        epoch,
-        leader_id,
-        ..node.response(error)
-    };
-
-    // A node that finds the leader by a fetch also uses the records of the response.
+fn a_node_that_finds_the_leader_by_a_fetch_uses_the_records() {
     let mut node = Node::unattached();
-    let response = from(&node, ErrorCode::None, EPOCH, Some(2));
-    assert!(node.quorum.update_leader(node.now, &response).0);
+    assert!(receive_fetch_response(&mut node, ErrorCode::None, EPOCH, 2));
+}
 
+#[test]
+fn an_error_response_redirects_to_the_leader_of_a_newer_epoch() {
     for error in [ErrorCode::FencedLeaderEpoch, ErrorCode::NotLeaderOrFollower] {
         let mut node = Node::follower();
-        let response = from(&node, error, EPOCH + 2, Some(3));
-        assert!(
-            !node.quorum.update_leader(node.now, &response).0,
-            "nothing to append"
-        );
+        let is_valid = receive_fetch_response(&mut node, error, EPOCH + 2, 3);
+
+        assert!(!is_valid, "an error response has no records");
         assert_eq!(node.quorum.leader(), (EPOCH + 2, Some(3)));
     }
+}
 
+#[test]
+fn outdated_and_contradicting_responses_do_not_change_the_leader() {
     let mut node = Node::follower();
-    for (error, epoch, leader_id) in [
-        (ErrorCode::UnknownLeaderEpoch, EPOCH + 1, Some(3)),
-        (ErrorCode::None, EPOCH - 1, Some(3)),
+    for (error, epoch) in [
+        (ErrorCode::UnknownLeaderEpoch, EPOCH + 1),
+        (ErrorCode::None, EPOCH - 1),
         // Two leaders in one epoch: Apache Kafka's nodes terminate in this case.
-        (ErrorCode::None, EPOCH, Some(3)),
+        (ErrorCode::None, EPOCH),
     ] {
-        let response = from(&node, error, epoch, leader_id);
-        assert!(
-            !node.quorum.update_leader(node.now, &response).0,
-            "{error:?}"
-        );
+        let is_valid = receive_fetch_response(&mut node, error, epoch, 3);
+
+        assert!(!is_valid, "{error:?}");
         assert_eq!(node.quorum.leader(), (EPOCH, Some(2)), "{error:?}");
     }
 }
 
 #[test]
-fn a_response_that_was_late_keeps_the_leader() {
-    for is_noticed in [false, true] {
-        let mut node = settled();
-        node.now.ms += FETCH_MS;
-        if is_noticed {
-            node.pass(0);
-        }
+fn a_response_after_the_fetch_timeout_keeps_the_leader() {
+    // The timeout of the first node has expired during a pause, so it has not run its timers yet.
+    // The second node has already started a pre-vote.
+    let mut paused = active_follower();
+    paused.now.ms += FETCH_MS;
 
-        let response = PartitionResponse {
-            leader_id: Some(2),
-            ..node.response(ErrorCode::None)
-        };
-        let (counts, actions) = node.quorum.update_leader(node.now, &response);
-        assert!(counts && actions.is_empty(), "{is_noticed}: {actions:?}");
+    for mut node in [paused, prospective_with_leader()] {
+        assert!(receive_fetch_response(&mut node, ErrorCode::None, EPOCH, 2));
+        assert_eq!(node.actions, []);
         assert!(matches!(
             node.quorum.fetch_from(),
-            super::super::FetchFrom::Leader { id: 2, .. }
+            FetchFrom::Leader { id: 2, .. }
         ));
     }
 }
 
 #[test]
 fn observers_switch_from_an_unresponsive_leader() {
-    let in_log = voters(&[2, 3]);
-    let mut node = Node::start(saved(Some(2), None), in_log);
-    node.quorum.fetched(node.now, Some(3));
+    // Node 1 is not among the voters.
+    let mut node = Node::start(saved(Some(2), None), voters(&[2, 3]));
+    node.quorum.fetched(node.now, Some(HIGH_WATERMARK));
 
     node.pass(FETCH_MS - 1);
     assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, false));
 
     node.pass(1);
     assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, true));
-    assert_eq!(node.sent(), [], "it does not stand itself");
+    assert_eq!(node.sent(), [], "an observer starts no pre-vote");
 }
 
 #[test]
 fn voters_vote_after_their_leader_has_resigned() {
-    let mut node = settled();
+    let mut node = active_follower();
     let preferred = [key(3), key(1)];
     node.quorum
         .end_quorum_epoch(node.now, &claim(EPOCH, 2), &preferred);
@@ -534,7 +544,7 @@ fn voters_vote_after_their_leader_has_resigned() {
 
 #[test]
 fn a_part_of_a_response_delays_an_election_unless_the_leader_has_resigned() {
-    let mut node = settled();
+    let mut node = active_follower();
     node.pass(FETCH_MS - 1);
     node.quorum.fetch_progressed(node.now);
     node.pass(FETCH_MS - 1);
@@ -550,36 +560,40 @@ fn a_part_of_a_response_delays_an_election_unless_the_leader_has_resigned() {
 
 #[test]
 fn a_leader_that_refuses_connections_is_replaced_without_a_timeout() {
-    let mut node = settled();
+    let mut node = active_follower();
     node.actions = node.quorum.leader_refused(node.now);
     assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, true));
 
-    node.pass(20);
-    assert!(matches!(
-        node.sent()[..],
-        [(2, Request::Vote { pre_vote: true, .. }), (3, _)]
-    ));
+    node.pass(REFUSAL_DELAY_MS);
+    assert_requests_pre_votes(&node, EPOCH);
 
     // Node 3 still receives responses from the leader. The next attempts follow at growing
     // intervals.
     node.hears_vote(2, false);
     node.hears_vote(3, false);
     node.actions = node.quorum.leader_refused(node.now);
-    assert_eq!(node.quorum.next_due_ms(), Some(node.now.ms + 40));
+    assert_eq!(
+        node.quorum.next_due_ms(),
+        Some(node.now.ms + 2 * REFUSAL_DELAY_MS)
+    );
 
     // A successful fetch resets the interval.
-    node.quorum.fetched(node.now, Some(3));
+    node.quorum.fetched(node.now, Some(HIGH_WATERMARK));
     node.quorum.leader_refused(node.now);
-    assert_eq!(node.quorum.next_due_ms(), Some(node.now.ms + 20));
+    assert_eq!(
+        node.quorum.next_due_ms(),
+        Some(node.now.ms + REFUSAL_DELAY_MS)
+    );
 }
 
 #[test]
 fn a_pre_vote_is_repeated_when_a_voter_with_a_shorter_log_loses_the_leader_later() {
-    let mut node = settled();
+    let mut node = active_follower();
     node.quorum.leader_refused(node.now);
-    node.pass(20);
+    node.pass(REFUSAL_DELAY_MS);
     node.hears_vote(3, false);
 
+    // The request shows that node 3 has now lost the leader too, so node 1 asks it again.
     let behind = VoteRequest {
         end_offset: END - 1,
         ..pre_vote(EPOCH)
@@ -596,9 +610,9 @@ fn a_pre_vote_is_repeated_when_a_voter_with_a_shorter_log_loses_the_leader_later
 
 #[test]
 fn a_late_rejection_does_not_block_a_repeated_pre_vote() {
-    let mut node = settled();
+    let mut node = active_follower();
     node.quorum.leader_refused(node.now);
-    node.pass(20);
+    node.pass(REFUSAL_DELAY_MS);
 
     let behind = VoteRequest {
         end_offset: END - 1,
@@ -618,12 +632,16 @@ fn a_late_rejection_does_not_block_a_repeated_pre_vote() {
 
 #[test]
 fn voters_do_not_compete_after_their_leader_has_refused_connections() {
-    // The order in the settings of this node does not matter.
+    // Node 1 is second in the order of the ids, whatever the order in its settings is. It therefore
+    // waits twice as long as node 0.
     let mut node = Node::start(saved(Some(2), None), voters(&[3, 4, 2, 1, 0]));
     node.quorum.leader_refused(node.now);
-    assert_eq!(node.quorum.next_due_ms(), Some(node.now.ms + 40));
+    assert_eq!(
+        node.quorum.next_due_ms(),
+        Some(node.now.ms + 2 * REFUSAL_DELAY_MS)
+    );
 
-    node.pass(40);
+    node.pass(2 * REFUSAL_DELAY_MS);
     let from_earlier = VoteRequest {
         candidate: key(0),
         ..pre_vote(EPOCH)
@@ -642,10 +660,10 @@ fn voters_do_not_compete_after_their_leader_has_refused_connections() {
 #[test]
 fn pre_votes_without_response_are_followed_by_a_search_for_the_leader() {
     let mut node = Node::prospective();
-    assert_eq!(node.quorum.fetch_from(), super::super::FetchFrom::Nowhere);
+    assert_eq!(node.quorum.fetch_from(), FetchFrom::Nowhere);
 
     node.pass(2 * ELECTION_MS);
-    assert_eq!(node.quorum.fetch_from(), super::super::FetchFrom::AnyVoter);
+    assert_eq!(node.quorum.fetch_from(), FetchFrom::AnyVoter);
     assert!(node.quorum.next_due_ms() >= Some(node.now.ms + ELECTION_MS));
 }
 

@@ -244,7 +244,11 @@ async fn a_leader_processes_all_queued_events_between_two_rounds() {
             id,
             directory_id: Uuid::nil(),
         };
-        let fetch = Event::Confirmed(member.quorum.leader().0, observer, Some(0));
+        let fetch = Event::Confirmed {
+            epoch: member.quorum.leader().0,
+            replica: observer,
+            end_offset: Some(0),
+        };
         assert!(sender.try_send(fetch).is_ok());
     }
 

@@ -7,13 +7,11 @@
 //! as if it still had these records until it has fetched them again. The file `synced-offset`
 //! (`SYNCED`) has the end of the log at the last fsync.
 
-use std::sync::Arc;
-
 use ottla_base::{Clock as _, SystemClock};
 use ottla_config::BrokerConfig;
-use ottla_metadata::Record;
 use ottla_metadata::raft::LogPosition;
 use ottla_metadata::records::AbortTransactionRecord;
+use ottla_metadata::{Image, Record};
 use ottla_storage::LogDirs;
 use ottla_storage::disk::Disk;
 
@@ -32,12 +30,40 @@ use super::{Disposal, RepairPlan, command, log_dir, remove_file};
 /// second.
 const EPOCH_MAX: i32 = 1 << 30;
 
+/// The metadata log directory of a stopped node. It stays locked until this value is dropped.
+struct LockedDir {
+    plan: RepairPlan,
+    disk: Disk,
+    _lock: LogDirs,
+}
+
+impl LockedDir {
+    /// Locks the directory and scans it.
+    fn open(config: &BrokerConfig) -> Result<Self, MetadataLogError> {
+        let dir = log_dir(config);
+        let missing =
+            || MetadataLogError::NeedsOperator(format!("{} does not exist", dir.display()));
+        if !dir.exists() {
+            return Err(missing());
+        }
+
+        let lock = LogDirs::open(std::slice::from_ref(&config.metadata_log_dir), None)?;
+        Ok(Self {
+            plan: RepairPlan::make(config)?.ok_or_else(missing)?,
+            disk: Disk::new(&config.metadata_log_dir),
+            _lock: lock,
+        })
+    }
+}
+
 /// Replaces `quorum-state` with a state in which this controller does not vote in `epoch`, because
 /// it may have done so already. Safe if no other controller has a higher epoch.
 pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, MetadataLogError> {
-    let (plan, disk, _lock) = prepare(config)?;
+    let locked = LockedDir::open(config)?;
+    let LockedDir { plan, disk, .. } = &locked;
 
-    // Any of the three sources may be damaged or outdated, so the highest epoch counts.
+    // `quorum-state`, `synced-offset` and the log may each be damaged or outdated, so the highest
+    // of their epochs counts.
     let stored_epoch = match &plan.quorum_state {
         Ok(Some(state)) => state.leader_epoch,
         _ => 0,
@@ -61,20 +87,24 @@ pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, Met
 
     let voter_ids: Vec<i32> = config.voters.iter().map(|voter| voter.id).collect();
     let static_voters = (!voter_ids.is_empty()).then_some(voter_ids);
-    QuorumState::abstaining(epoch, static_voters).write(&disk, &plan.dir)?;
+    QuorumState::abstaining(epoch, static_voters).write(disk, &plan.dir)?;
     Ok(format!(
         "Wrote quorum-state. This controller votes again after epoch {epoch}."
     ))
 }
 
-/// Lets the next start fetch the lost records, although the files show no other voter. The
-/// configuration must list one, because that start removes the intact records after the damage,
-/// too.
+/// Lets the next start fetch the lost records from the quorum leader, even if the files show no
+/// other voter.
 pub fn fetch_from_quorum(config: &BrokerConfig) -> Result<String, MetadataLogError> {
-    let (plan, disk, _lock) = prepare(config)?;
-    let lost_end = lost_end(&plan)?;
+    let locked = LockedDir::open(config)?;
+    let LockedDir { plan, disk, .. } = &locked;
+    let lost_end = require_loss(plan)?;
 
-    if !plan.has_other_voters(config) && config.bootstrap_controllers.len() < 2 {
+    // The next start also removes the intact records after the damage, so there must be another
+    // controller from which it can fetch them.
+    let knows_other_controller =
+        plan.has_other_voters(config) || config.bootstrap_controllers.len() > 1;
+    if !knows_other_controller {
         return Err(MetadataLogError::NeedsOperator(format!(
             "this controller is the only voter in its metadata log and in its configuration, so \
              it cannot fetch the records. If the cluster has other controllers, list all \
@@ -84,15 +114,17 @@ pub fn fetch_from_quorum(config: &BrokerConfig) -> Result<String, MetadataLogErr
         )));
     }
 
-    positions::replace(&disk, &plan.dir, LOST, lost_end)?;
+    positions::replace(disk, &plan.dir, LOST, lost_end)?;
     Ok("The next start fetches the damaged records from the quorum leader.".to_owned())
 }
 
 /// Describes the consequences of [`accept_loss`]. Changes nothing.
 pub fn describe_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
-    let (plan, _, _lock) = prepare(config)?;
-    lost_end(&plan)?;
+    let locked = LockedDir::open(config)?;
+    let plan = &locked.plan;
+    require_loss(plan)?;
 
+    // One of several voters truncates its log, whereas the only voter salvages what it can.
     let records = if plan.has_other_voters(config) {
         "all records"
     } else {
@@ -111,32 +143,49 @@ pub fn describe_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> 
 /// Gives up the damaged records. One of several voters continues with the intact start of its log.
 /// The only voter also keeps the intact records after the damage.
 pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
-    let (plan, disk, _lock) = prepare(config)?;
-    let lost_end = lost_end(&plan)?;
-    if !plan.has_other_voters(config) {
-        return salvage(config, &plan, lost_end, &disk);
-    }
+    let locked = LockedDir::open(config)?;
+    let LockedDir { plan, disk, .. } = &locked;
+    let lost_end = require_loss(plan)?;
 
+    if plan.has_other_voters(config) {
+        truncate(config, plan, lost_end, disk)
+    } else {
+        salvage(config, plan, lost_end, disk)
+    }
+}
+
+/// Truncates the log of one of several voters to its intact part, and lets the controller take part
+/// in elections again.
+///
+/// The removed records may be those that added the other voters. The truncated log then lists only
+/// this controller, which would elect itself while the others elect a second leader. In that case,
+/// the lost end is only removed if the operator repeats the command:
+///
+/// 1. The first run lowers the lost end to one record past the end of the log. The controller then
+///    votes for any longer log, but is still no candidate.
+/// 2. The second run finds that lowered lost end, and removes it.
+fn truncate(
+    config: &BrokerConfig,
+    plan: &RepairPlan,
+    lost_end: LogPosition,
+    disk: &Disk,
+) -> Result<String, MetadataLogError> {
     plan.check(config)?;
-    plan.apply(config, &disk)?;
+    plan.apply(config, disk)?;
+
+    let remaining_voters = StoredMetadata::read(config)?.image.voters;
+    let would_elect_itself =
+        matches!(remaining_voters.as_slice(), [voter] if voter.id == config.node_id);
 
     let end = plan.scan.end();
-    let one_past_end = LogPosition {
+    let lowered_lost_end = LogPosition {
         end_offset: end.end_offset + 1,
         ..end
     };
-    let voters = StoredMetadata::read(config)?.image.voters;
-    let is_only_voter = matches!(voters.as_slice(), [voter] if voter.id == config.node_id);
+    let is_first_run = lost_end > lowered_lost_end;
 
-    // The records that were given up may have added the other voters. The truncated log then lists
-    // this controller as the only voter, and it would elect itself while the others elect a second
-    // leader.
-    //
-    // To prevent this, `lost-offset` stays, but only one record past the end of the log. This
-    // controller is then no candidate, and votes for any longer log. When the command is repeated,
-    // `lost_end` equals that position, and the file is removed below.
-    if is_only_voter && lost_end > one_past_end {
-        positions::replace(&disk, &plan.dir, LOST, one_past_end)?;
+    if would_elect_itself && is_first_run {
+        positions::replace(disk, &plan.dir, LOST, lowered_lost_end)?;
         return Ok(format!(
             "The log of this controller ends at offset {}, where it was the only voter. It now \
              votes for any controller with a longer log, but is no candidate. If there is no such \
@@ -156,21 +205,8 @@ pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     ))
 }
 
-/// Locks the directory and scans it. The lock is held until the returned [`LogDirs`] is dropped.
-fn prepare(config: &BrokerConfig) -> Result<(RepairPlan, Arc<Disk>, LogDirs), MetadataLogError> {
-    let missing =
-        || MetadataLogError::NeedsOperator(format!("{} does not exist", log_dir(config).display()));
-    if !log_dir(config).exists() {
-        return Err(missing());
-    }
-
-    let lock = LogDirs::open(std::slice::from_ref(&config.metadata_log_dir), None)?;
-    let plan = RepairPlan::make(config)?.ok_or_else(missing)?;
-    Ok((plan, Arc::new(Disk::new(&config.metadata_log_dir)), lock))
-}
-
-/// Returns the end of the lost records. Fails if there are none.
-fn lost_end(plan: &RepairPlan) -> Result<LogPosition, MetadataLogError> {
+/// Fails unless the log has lost records. Returns the lost end.
+fn require_loss(plan: &RepairPlan) -> Result<LogPosition, MetadataLogError> {
     plan.lost_end.ok_or_else(|| {
         MetadataLogError::NeedsOperator(format!(
             "the metadata log in {} has lost no records",
@@ -179,12 +215,12 @@ fn lost_end(plan: &RepairPlan) -> Result<LogPosition, MetadataLogError> {
     })
 }
 
-/// Replaces the log with a snapshot of all records that are intact and can still be applied. The
-/// snapshot ends at `end`, so that no offset is used twice.
+/// Replaces the log of the only voter with a snapshot of all records that are intact and can still
+/// be applied.
 fn salvage(
     config: &BrokerConfig,
     plan: &RepairPlan,
-    end: LogPosition,
+    lost_end: LogPosition,
     disk: &Disk,
 ) -> Result<String, MetadataLogError> {
     let (mut loaded, bootstrap) = read_snapshot(plan.scan.snapshot.as_ref())?;
@@ -200,25 +236,40 @@ fn salvage(
         )));
     }
 
-    let (next_offset, applied_count) =
-        apply_intact_records(&plan.scan.segments, &mut loaded, end.epoch)?;
+    let epoch = lost_end.epoch;
+    let salvaged = apply_intact_records(&plan.scan.segments, &mut loaded, epoch)?;
 
     // The lost records may include the end of a transaction, or the bootstrap records.
     if loaded.replay.in_transaction() {
         let abort = Record::from(AbortTransactionRecord { reason: None });
-        apply(&mut loaded.replay, &abort, next_offset, end.epoch)?;
+        apply(&mut loaded.replay, &abort, salvaged.end_offset, epoch)?;
     }
     if loaded.replay.image().features.is_empty() {
         apply_bootstrap(config, bootstrap, &mut loaded)?;
     }
 
-    let id = SnapshotId {
-        // The snapshot must cover both the lost records and all records that were just read.
-        end_offset: end.end_offset.max(next_offset),
-        epoch: end.epoch,
-    };
-    loaded.replay.advance(id.end_offset - 1, id.epoch);
-    let image = loaded.replay.image();
+    // The snapshot also covers the offsets of the lost records, so that no offset is used twice.
+    let end_offset = lost_end.end_offset.max(salvaged.end_offset);
+    let id = SnapshotId { end_offset, epoch };
+    loaded.replay.advance(end_offset - 1, epoch);
+    replace_with_snapshot(plan, disk, id, loaded.replay.image())?;
+
+    let lost_count = end_offset - first_offset - salvaged.applied_count;
+    Ok(format!(
+        "Wrote a snapshot without {lost_count} lost records. The old files have the suffix \
+         .damaged. Check the topics, configurations and ACLs. Delete __cluster_metadata-0 on the \
+         other brokers, if there are any, and restart them."
+    ))
+}
+
+/// Writes `image` as the snapshot `id`. The damaged snapshots and all segments are renamed, so that
+/// the operator can still examine them.
+fn replace_with_snapshot(
+    plan: &RepairPlan,
+    disk: &Disk,
+    id: SnapshotId,
+    image: &Image,
+) -> Result<(), MetadataLogError> {
     let now_ms = SystemClock.now_ms();
 
     // The damaged snapshots are renamed first, because the new one may have the name of one of
@@ -232,31 +283,29 @@ fn salvage(
         remove_file(disk, &segment.path, Disposal::KeepCopy)?;
     }
     disk.remove(&plan.dir.join(SYNCED))?;
-
-    let lost_count = id.end_offset - first_offset - applied_count;
-    Ok(format!(
-        "Wrote a snapshot without {} lost records. The old files have the suffix .damaged. Check \
-         the topics, configurations and ACLs. Delete __cluster_metadata-0 on the other brokers, \
-         if there are any, and restart them.",
-        lost_count
-    ))
+    Ok(())
 }
 
-/// Applies the intact records after `loaded`, also those after a gap. Returns the offset after the
-/// last intact record, and the number of records that could be applied.
+/// Result of [`apply_intact_records`].
+struct SalvagedRecords {
+    /// Offset after the last intact record.
+    end_offset: i64,
+    /// Number of intact records that could be applied.
+    applied_count: i64,
+}
+
+/// Applies the intact records after `loaded`, also those after a gap.
 fn apply_intact_records(
     segments: &[Segment],
     loaded: &mut Loaded,
     epoch: i32,
-) -> Result<(i64, i64), MetadataLogError> {
+) -> Result<SalvagedRecords, MetadataLogError> {
     let mut next_offset = loaded.replay.image().offset + 1;
     let mut applied_count = 0;
 
-    for Segment {
-        path, base_offset, ..
-    } in segments
-    {
-        let mut reader = IntactBatches::open(path, *base_offset).map_err(io_error(path))?;
+    for segment in segments {
+        let path = &segment.path;
+        let mut reader = IntactBatches::open(path, segment.base_offset).map_err(io_error(path))?;
         while let Some(header) = reader.next_batch().map_err(io_error(path))? {
             let Some((_, entries)) = decode_first(reader.batch())? else {
                 continue;
@@ -269,11 +318,15 @@ fn apply_intact_records(
                 next_offset = offset + 1;
 
                 // A record fails if it changes something that a lost record has created.
-                if apply_entry(loaded, &entry, offset, epoch).is_ok() {
+                let result = apply_entry(loaded, &entry, offset, epoch);
+                if result.is_ok() {
                     applied_count += 1;
                 }
             }
         }
     }
-    Ok((next_offset, applied_count))
+    Ok(SalvagedRecords {
+        end_offset: next_offset,
+        applied_count,
+    })
 }

@@ -21,6 +21,9 @@
 //! - A *change* is a record other than a NoOpRecord. The file `committed-offset` has the end of the
 //!   last committed change, and `synced-offset` has the end of the log at the last fsync.
 //!
+//! A repair has three phases: `RepairPlan::make` reads the files and finds the lost end, `check`
+//! refuses the cases that need a decision of the operator, and `apply` changes the files.
+//!
 //! Reading order: `scan`, this file, `manual` (the repairs that need a decision of the operator).
 
 pub mod manual;
@@ -42,7 +45,7 @@ use ottla_storage::names::FileKind;
 use ottla_storage::{Log, LogDirs, read_topic_id};
 use tracing::{info, warn};
 
-use self::scan::Scan;
+use self::scan::{Scan, Tail};
 use super::positions::{self, COMMITTED, LOST, SYNCED};
 use super::quorum_state::{self, QuorumState, QuorumStateError};
 use super::store::{MetadataLog, MetadataLogError, io_error, log_config};
@@ -93,6 +96,37 @@ pub struct RepairPlan {
     ends_early: bool,
 }
 
+/// Evidence that the log was longer than its intact part. Each field is the log end according to
+/// one source, or `None` if that source shows nothing beyond the intact part.
+struct LossEvidence {
+    /// A snapshot that is damaged or missing.
+    lost_snapshot: Option<LogPosition>,
+    /// The `lost-offset` file of a repair that is not complete.
+    earlier_repair: Option<LogPosition>,
+    /// The `synced-offset` file.
+    synced: Option<LogPosition>,
+    /// Intact batches that follow the damage.
+    after_run: Option<LogPosition>,
+}
+
+impl LossEvidence {
+    /// Returns whether the loss always counts. With the other two sources alone, the missing
+    /// records may be NoOpRecords, or may never have been committed.
+    fn is_certain(&self) -> bool {
+        self.lost_snapshot.is_some() || self.earlier_repair.is_some()
+    }
+
+    fn highest_end(&self) -> Option<LogPosition> {
+        let ends = [
+            self.lost_snapshot,
+            self.earlier_repair,
+            self.synced,
+            self.after_run,
+        ];
+        ends.into_iter().flatten().max()
+    }
+}
+
 impl RepairPlan {
     /// Reads the directory without changing it. Returns `None` if it does not exist. Blocks.
     pub fn make(config: &BrokerConfig) -> Result<Option<Self>, MetadataLogError> {
@@ -104,9 +138,9 @@ impl RepairPlan {
         let synced = positions::read(&dir, SYNCED);
         let mut scan = Scan::of(&dir, synced)?;
 
-        // Damage may have raised the epoch of the last batch, and a broker would then reject every
-        // leader as outdated. A broker rarely syncs its log, so `synced-offset` does not reveal
-        // this. An epoch above the one in `quorum-state` does.
+        // If damage has raised the epoch of the last batch, a broker would reject every leader as
+        // outdated. The scan detects such damage with `synced-offset`, but a broker rarely writes
+        // that file. Its last epoch is therefore also compared with `quorum-state`.
         if !config.is_controller
             && let Ok(Some(state)) = QuorumState::read(&dir)
             && state.leader_epoch < scan.end().epoch
@@ -115,7 +149,7 @@ impl RepairPlan {
         }
 
         // Damaged contents are part of the plan, but an I/O error cannot be repaired.
-        let quorum_state = QuorumState::restored(&dir, scan.end().epoch, config.is_controller);
+        let quorum_state = QuorumState::recover(&dir, scan.end().epoch, config.is_controller);
         if let Err(error @ QuorumStateError::Io { .. }) = quorum_state {
             return Err(error.into());
         }
@@ -127,49 +161,58 @@ impl RepairPlan {
             lost_end: None,
             ends_early: false,
         };
-        plan.find_lost_records(config, synced);
+        let evidence = plan.loss_evidence(config, synced);
+        plan.lost_end = plan.find_lost_end(config, &evidence);
+        plan.ends_early = plan.lost_end.is_some() && plan.is_early_end(&evidence);
         Ok(Some(plan))
     }
 
-    /// Sets `lost_end` and `ends_early` from all evidence that the log was longer than its intact
-    /// part. In the comparisons, `None` is less than any position.
-    fn find_lost_records(&mut self, config: &BrokerConfig, synced: Option<LogPosition>) {
-        let intact_end = self.scan.end();
-
-        // Certain evidence: a damaged or missing snapshot, or a repair that is not complete.
-        let snapshot_end = self.lost_snapshot_end();
-        let earlier_repair_end = stored_lost_end(&self.dir).map(|end| self.limit_epoch(end));
-        let certain_end = snapshot_end.max(earlier_repair_end);
-
-        // Weaker evidence: records that were synced, or intact batches that follow the damage.
-        let synced_end = if self.may_be_backup(config) {
+    fn loss_evidence(&self, config: &BrokerConfig, synced: Option<LogPosition>) -> LossEvidence {
+        let earlier_repair = stored_lost_end(&self.dir).map(|end| self.limit_epoch(end));
+        let after_run = self.scan.after_run.map(|end| self.limit_epoch(end));
+        let synced = if self.may_be_backup(config) {
             None
         } else {
             synced
         };
-        let after_run_end = self.scan.after_run.map(|end| self.limit_epoch(end));
 
-        // The only voter cannot fetch records from anywhere. It ignores the weaker evidence if the
-        // missing records contain no committed change.
-        let has_certain_loss = certain_end > Some(intact_end);
-        if !has_certain_loss && self.is_only_voter_with_all_changes(config, synced_end) {
-            return;
+        let intact_end = self.scan.end();
+        let is_beyond_intact_part = |end: &LogPosition| *end > intact_end;
+        LossEvidence {
+            lost_snapshot: self.lost_snapshot_end().filter(is_beyond_intact_part),
+            earlier_repair: earlier_repair.filter(is_beyond_intact_part),
+            synced: synced.filter(is_beyond_intact_part),
+            after_run: after_run.filter(is_beyond_intact_part),
+        }
+    }
+
+    /// Returns where the log ended before the damage; `None` if no records have to be recovered.
+    fn find_lost_end(&self, config: &BrokerConfig, evidence: &LossEvidence) -> Option<LogPosition> {
+        if evidence.is_certain() {
+            return evidence.highest_end();
         }
 
-        let highest_end = certain_end.max(synced_end).max(after_run_end);
-        if highest_end <= Some(intact_end) {
-            return;
+        // The only voter cannot fetch records from anywhere, so a loss keeps it from starting. It
+        // continues without the missing records if they contain no committed change.
+        let is_only_voter = config.is_controller && !self.has_other_voters(config);
+        if is_only_voter && self.has_all_committed_changes(evidence) {
+            return None;
         }
-        self.lost_end = highest_end;
+        evidence.highest_end()
+    }
 
-        // Distinguish damage from an early end. The `lost-offset` file of an earlier repair counts
-        // as damage, unless that repair has noted an early end in it.
-        let damaged_end = if positions::has_early_end(&self.dir) {
-            snapshot_end
-        } else {
-            certain_end
-        };
-        self.ends_early = damaged_end <= Some(intact_end) && self.scan.ends_without_damage();
+    /// Returns whether the lost records are missing from the end of an otherwise undamaged log.
+    fn is_early_end(&self, evidence: &LossEvidence) -> bool {
+        if evidence.lost_snapshot.is_some() {
+            return false;
+        }
+
+        // An earlier repair has already removed any damaged bytes, so only its `lost-offset` file
+        // shows whether there were some.
+        if evidence.earlier_repair.is_some() && !positions::has_early_end(&self.dir) {
+            return false;
+        }
+        self.scan.ends_without_damage()
     }
 
     /// Returns the end of the latest snapshot that is damaged or missing. A snapshot is missing if
@@ -222,40 +265,38 @@ impl RepairPlan {
     /// between, the copied offset is beyond the end of the copied log. Such a log ends with a whole
     /// batch, which a damaged log rarely does.
     fn may_be_backup(&self, config: &BrokerConfig) -> bool {
-        // One of several voters must also have all changes that it knows as committed. Otherwise it
-        // could help to elect a leader that lacks them.
-        let shares_quorum = config.is_controller && self.has_other_voters(config);
-        let committed = positions::read(&self.dir, COMMITTED);
-        let has_all_changes = committed.is_some_and(|committed| committed <= self.scan.end());
-
-        self.scan.ends_with_whole_batch() && (has_all_changes || !shares_quorum)
-    }
-
-    /// Returns whether this is the only voter, and its intact records include all changes that it
-    /// is known to have committed. Any later records are NoOpRecords, or were not synced before a
-    /// power failure.
-    fn is_only_voter_with_all_changes(
-        &self,
-        config: &BrokerConfig,
-        synced: Option<LogPosition>,
-    ) -> bool {
-        if !config.is_controller || self.has_other_voters(config) {
+        if !self.scan.ends_with_whole_batch() {
             return false;
         }
 
-        // If Apache Kafka has run on this directory, `committed-offset` and `synced-offset` are
-        // outdated. Only Ottla writes the copy of `quorum-state`, so a current copy shows that
-        // Ottla has written the last epoch.
-        let end = self.scan.end();
-        let last_epoch = self.scan.after_run.unwrap_or(end).epoch;
+        let is_one_of_several_voters = config.is_controller && self.has_other_voters(config);
+        if !is_one_of_several_voters {
+            return true;
+        }
+
+        // Such a voter must also have all changes that it knows as committed. Otherwise it could
+        // help to elect a leader that lacks them.
+        let committed = positions::read(&self.dir, COMMITTED);
+        committed.is_some_and(|committed| committed <= self.scan.end())
+    }
+
+    /// Returns whether the intact part of the only voter includes all changes that it is known to
+    /// have committed.
+    fn has_all_committed_changes(&self, evidence: &LossEvidence) -> bool {
+        // Apache Kafka does not update `committed-offset` and `synced-offset`, so they count only
+        // if Ottla has written the last epoch. A current copy of `quorum-state` proves that,
+        // because only Ottla writes the copy.
+        let intact_end = self.scan.end();
+        let last_epoch = self.scan.after_run.unwrap_or(intact_end).epoch;
         if !QuorumState::has_current_copy(&self.dir, last_epoch) {
             return false;
         }
 
-        // Without `committed-offset`, every synced record may be a committed change. If both files
-        // are missing, no loss is known.
-        let committed = positions::read(&self.dir, COMMITTED).or(synced);
-        committed.is_none_or(|committed| committed <= end)
+        match positions::read(&self.dir, COMMITTED) {
+            Some(committed) => committed <= intact_end,
+            // Any synced record may be a committed change, so none of them may be missing.
+            None => evidence.synced.is_none(),
+        }
     }
 
     /// Returns the damaged file, if the node has to fetch lost records from the quorum leader.
@@ -281,8 +322,8 @@ impl RepairPlan {
             ));
         }
 
-        match (self.lost_end, self.scan.damaged_snapshots.last()) {
-            (Some(lost_end), _) if !has_other_voters => refuse(format!(
+        if !has_other_voters && let Some(lost_end) = self.lost_end {
+            return refuse(format!(
                 "{} is damaged: the metadata log is intact up to offset {}, but it ended at {}, \
                  and no other controller is known. If the cluster has other controllers, list all \
                  controllers in controller.quorum.bootstrap.servers, and run: {}. Otherwise \
@@ -292,17 +333,21 @@ impl RepairPlan {
                 lost_end.end_offset,
                 command(config, "--fetch-from-quorum"),
                 command(config, "--accept-loss")
-            )),
-            // Only the snapshot from formatting is damaged. No metadata is lost, but its initial
-            // voters and feature levels are needed.
-            (None, Some((_, path))) if self.scan.end().end_offset == 0 => refuse(format!(
+            ));
+        }
+
+        // The only snapshot of an empty log is the one from formatting. If it is damaged, no
+        // metadata is lost, but its initial voters and feature levels are needed.
+        let is_log_empty = self.lost_end.is_none() && self.scan.end().end_offset == 0;
+        if is_log_empty && let Some((_, path)) = self.scan.damaged_snapshots.last() {
+            return refuse(format!(
                 "{} is damaged. The metadata log is still empty: remove meta.properties and \
                  __cluster_metadata-0 from {}, and run `ottla format` again",
                 path.display(),
                 config.metadata_log_dir.display()
-            )),
-            _ => Ok(()),
+            ));
         }
+        Ok(())
     }
 
     /// Returns whether there is evidence of another voter. If no record that lists the voters is
@@ -329,17 +374,16 @@ impl RepairPlan {
             return path;
         }
 
-        let last_intact = self
-            .scan
-            .run
-            .and_then(|run| self.scan.segments.get(run.end.segment));
-        match (self.scan.rest().next(), last_intact) {
-            // Damaged bytes follow the run in its last segment.
-            (Some((segment, position)), _) if position > 0 => &segment.path,
-            // The last segment of the run has lost its end.
-            (_, Some(segment)) => &segment.path,
-            (Some((segment, _)), None) => &segment.path,
-            (None, None) => &self.dir,
+        if let Some(run) = self.scan.run
+            && let Some(segment) = self.scan.segments.get(run.end.segment)
+        {
+            return &segment.path;
+        }
+
+        // There is no run, so the damage begins at the start of the log.
+        match self.scan.tails().first() {
+            Some(tail) => &tail.segment.path,
+            None => &self.dir,
         }
     }
 
@@ -366,7 +410,7 @@ impl RepairPlan {
             remove_file(disk, path, disposal)?;
         }
         // The segments are removed from the end, so that an interruption leaves no new gap.
-        for (segment, position) in self.scan.rest().rev() {
+        for Tail { segment, position } in self.scan.tails().into_iter().rev() {
             warn!(
                 file = %segment.path.display(),
                 position,
@@ -469,27 +513,32 @@ impl RepairPlan {
             return Ok(());
         };
 
-        // If the snapshot contains the whole run, all segments of the run are removed. Otherwise
-        // the first needed batch must begin a segment that is named after its offset. Unless it
-        // already does, it is copied to such a segment together with the batches that follow it.
-        let mut old_segment_count = run.end.segment + 1;
-        if let Some(start) = run.needed_from
-            && let Some(segment) = self.scan.segments.get(start.segment)
-        {
-            let path = self.dir.join(FileKind::Log.file_name(start.offset));
-            let keeps_name = path == segment.path;
-            if start.position > 0 || !keeps_name {
-                copy_from(disk, &segment.path, start.position, &path)?;
-            }
-            // If the copy has another name, the segment from which it was made is removed too.
-            old_segment_count = if keeps_name {
-                start.segment
-            } else {
-                start.segment + 1
-            };
-        }
+        let Some(start) = run.needed_from else {
+            // The snapshot contains the whole run.
+            return self.remove_segments_before(disk, run.end.segment + 1);
+        };
+        let Some(segment) = self.scan.segments.get(start.segment) else {
+            return Ok(());
+        };
 
-        for segment in self.scan.segments.iter().take(old_segment_count) {
+        // The first needed batch must begin a segment that is named after its offset.
+        let first_path = self.dir.join(FileKind::Log.file_name(start.offset));
+        if segment.path == first_path {
+            // The segment has the right name. Any bytes before the batch are removed in place.
+            if start.position > 0 {
+                copy_from(disk, &segment.path, start.position, &first_path)?;
+            }
+            self.remove_segments_before(disk, start.segment)
+        } else {
+            // The needed batches are copied to a new segment, which replaces this one.
+            copy_from(disk, &segment.path, start.position, &first_path)?;
+            self.remove_segments_before(disk, start.segment + 1)
+        }
+    }
+
+    /// Deletes the segments before `index` in [`Scan::segments`].
+    fn remove_segments_before(&self, disk: &Disk, index: usize) -> Result<(), MetadataLogError> {
+        for segment in self.scan.segments.iter().take(index) {
             remove_file(disk, &segment.path, Disposal::Delete)?;
         }
         Ok(())
@@ -503,8 +552,8 @@ impl MetadataLog {
         stored_lost_end(self.dir())
     }
 
-    /// Returns whether the log may come from a backup, like those of all other voters, so that none
-    /// of them has the lost records.
+    /// Returns whether this controller may give up its lost records if no voter has them. That is
+    /// allowed if the log may come from a backup, because all voters may then lack the records.
     pub(crate) fn may_give_up_lost(&self) -> bool {
         self.is_restored() || positions::has_early_end(self.dir())
     }
@@ -534,7 +583,7 @@ impl MetadataLog {
 }
 
 /// Returns the position in `lost-offset`, or the highest possible one if the file exists but is
-/// unreadable. Any record may then be lost, so no candidate's log may count as long enough.
+/// unreadable. Any record may then be lost, so this controller must reject every candidate.
 fn stored_lost_end(dir: &Path) -> Option<LogPosition> {
     if !dir.join(LOST).exists() {
         return None;

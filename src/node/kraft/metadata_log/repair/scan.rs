@@ -15,16 +15,16 @@
 //! are removed, but they show how long the log was.
 //!
 //! The checksum of a batch covers neither its offset nor its leader epoch, so both are compared
-//! with the neighboring batches. The metadata log has no offset gaps, and each epoch normally
-//! begins with a LeaderChange record. In Apache Kafka 3, the first batches of an epoch can overtake
-//! that record, which then follows them with an earlier timestamp.
+//! with the previous batch:
+//!
+//! - The offsets have no gaps, and the epoch never decreases.
+//! - An epoch begins with a LeaderChange record. Apache Kafka 3 can write that record *late*: it
+//!   then follows the first batches of its epoch, but its timestamp is not later than theirs.
 //!
 //! The first batch of an epoch is *unconfirmed* until a second batch has the same epoch, because a
-//! damaged epoch field can look like a new epoch. If other evidence contradicts an unconfirmed
-//! batch, it is removed from the run.
-//!
-//! One such piece of evidence is the file `synced-offset`, which has the end offset and the epoch
-//! of the log at its last fsync.
+//! damaged epoch field can look like a new epoch. An unconfirmed batch is removed from the run if
+//! the next batch contradicts it, or the file `synced-offset` does. That file has the end offset
+//! and the epoch of the log at its last fsync.
 
 use std::cmp::Ordering;
 use std::fs::{self, File};
@@ -56,6 +56,30 @@ pub(super) struct Boundary {
     pub offset: i64,
 }
 
+/// The bytes of a segment from `position` to its end.
+pub(super) struct Tail<'a> {
+    pub segment: &'a Segment,
+    pub position: u64,
+}
+
+/// A batch with a valid checksum.
+struct Batch {
+    start: Boundary,
+    header: BatchHeader,
+    has_leader_change: bool,
+}
+
+/// How a batch relates to the last batch of the run.
+#[derive(Clone, Copy)]
+enum Link {
+    /// The batch directly follows this run, and has a valid epoch.
+    Continues(Run),
+    /// The batch directly follows the run, but one of the two epochs must be damaged.
+    EpochConflict,
+    /// Bytes or offsets lie between the run and the batch, or there is no run yet.
+    Gap,
+}
+
 /// Consecutive intact batches.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Run {
@@ -65,29 +89,64 @@ pub(super) struct Run {
     pub end: Boundary,
     /// Leader epoch of the last batch.
     pub epoch: i32,
-    /// Whether the last batch has the epoch of its predecessor. Otherwise only the next batch can
-    /// confirm its epoch.
+    batch_count: usize,
+    /// Whether the last batch has the epoch of its predecessor.
     is_confirmed: bool,
-    /// Timestamp of the first batch of the epoch, while its LeaderChange record is missing.
-    unannounced_since_ms: Option<i64>,
+    /// Set while the LeaderChange record of the epoch is late: the highest timestamp that it may
+    /// have, which is that of the first batch of the epoch.
+    late_leader_change_max_ms: Option<i64>,
 }
 
 impl Run {
-    /// Returns whether the epoch of `header` is valid for the next batch of this run.
-    /// `starts_epoch` is set if that batch has a LeaderChange record.
-    fn accepts_epoch(&self, header: &BatchHeader, starts_epoch: bool) -> bool {
-        match header.leader_epoch.cmp(&self.epoch) {
+    /// Returns whether `batch` has a valid epoch for the next batch of this run.
+    fn accepts_epoch(&self, batch: &Batch) -> bool {
+        match batch.header.leader_epoch.cmp(&self.epoch) {
             Ordering::Less => false,
-            // A LeaderChange record within an epoch is valid only if the earlier batches have
-            // overtaken it.
-            Ordering::Equal if starts_epoch => self
-                .unannounced_since_ms
-                .is_some_and(|since_ms| header.max_timestamp <= since_ms),
+            Ordering::Equal if batch.has_leader_change => self.awaits_leader_change(batch),
             Ordering::Equal => true,
-            // A new epoch without a LeaderChange record may be the overtaking of Apache Kafka 3.
-            // This is not accepted directly after an unconfirmed batch.
-            Ordering::Greater => starts_epoch || self.is_confirmed,
+            Ordering::Greater if batch.has_leader_change => true,
+            // The LeaderChange record of the new epoch may be late. After an unconfirmed batch,
+            // this counts as damage instead.
+            Ordering::Greater => self.is_confirmed,
         }
+    }
+
+    /// Returns whether `batch` can be the late LeaderChange record of the current epoch.
+    fn awaits_leader_change(&self, batch: &Batch) -> bool {
+        self.late_leader_change_max_ms
+            .is_some_and(|max_ms| batch.header.max_timestamp <= max_ms)
+    }
+}
+
+/// The contents of a control batch that matter for the scan.
+#[derive(Default)]
+struct ControlSummary {
+    has_leader_change: bool,
+    /// Ids of the voters in the last record that lists them.
+    voters: Option<Vec<i32>>,
+}
+
+impl ControlSummary {
+    /// Decodes a control batch. The summary is empty if that fails.
+    fn of(batch: &[u8]) -> Self {
+        let mut summary = Self::default();
+        let Ok(Some((_, entries))) = decode_first(batch) else {
+            return summary;
+        };
+
+        for entry in entries {
+            match entry {
+                Entry::Control(ControlRecord::LeaderChange(change)) => {
+                    summary.has_leader_change = true;
+                    summary.voters = Some(change.voters.iter().map(|(id, _)| *id).collect());
+                }
+                Entry::Control(ControlRecord::KRaftVoters(voters)) => {
+                    summary.voters = Some(voters.iter().map(|voter| voter.id).collect());
+                }
+                _ => {}
+            }
+        }
+        summary
     }
 }
 
@@ -108,10 +167,9 @@ pub(super) struct Scan {
     pub after_run: Option<LogPosition>,
     /// Ids of the voters in the last readable control record that lists them.
     pub voters: Option<Vec<i32>>,
-    /// The run without its last batch, which `drop_unconfirmed` goes back to. `None` if the run has
-    /// at most one batch, and also after `drop_unconfirmed` has gone back, which it can do by only
-    /// one batch.
-    previous: Option<Run>,
+    /// The value of `run` before its last batch was appended, with which `drop_unconfirmed` undoes
+    /// that append.
+    run_before_last_batch: Option<Run>,
 }
 
 impl Scan {
@@ -143,6 +201,43 @@ impl Scan {
         Ok(scan)
     }
 
+    /// Finds the newest intact snapshot, the damaged ones that matter, and the voters.
+    fn read_snapshots(&mut self, dir: &Path) -> Result<(), MetadataLogError> {
+        for (id, path) in list_snapshots(dir)?.into_iter().rev() {
+            // The node reads only the newest intact snapshot, and the one with the bootstrap
+            // records.
+            let has_bootstrap_records = id.end_offset <= 0;
+            if self.snapshot.is_some() && !has_bootstrap_records {
+                continue;
+            }
+
+            if self.voters.is_none() {
+                self.read_snapshot_voters(&path)?;
+            }
+
+            if !snapshot_file::is_intact(&path).map_err(io_error(&path))? {
+                self.damaged_snapshots.push((id, path));
+            } else if self.snapshot.is_none() {
+                self.snapshot = Some((id, path));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the voters from the control batches at the start of a snapshot, which may be intact
+    /// even if the rest is not.
+    fn read_snapshot_voters(&mut self, path: &Path) -> Result<(), MetadataLogError> {
+        let mut reader = IntactBatches::open(path, 0).map_err(io_error(path))?;
+        while let Some(header) = reader.next_batch().map_err(io_error(path))?
+            && header.is_control()
+        {
+            if let Some(voters) = ControlSummary::of(reader.batch()).voters {
+                self.voters = Some(voters);
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the batches of a segment that have a valid checksum.
     fn read_segment(&mut self, index: usize) -> Result<(), MetadataLogError> {
         let Some(segment) = self.segments.get(index) else {
@@ -166,195 +261,115 @@ impl Scan {
                 position: reader.batch_position(),
                 offset: header.base_offset,
             };
-            let starts_epoch = header.is_control() && self.read_control(reader.batch());
-            self.add_batch(start, &header, starts_epoch);
-        }
-        Ok(())
-    }
-
-    /// Returns the end of the intact part.
-    pub fn end(&self) -> LogPosition {
-        let run_end = match self.run {
-            Some(run) if run.needed_from.is_some() => LogPosition {
-                epoch: run.epoch,
-                end_offset: run.end.offset,
-            },
-            // The snapshot contains all intact batches.
-            _ => LogPosition::default(),
-        };
-        self.snapshot_end().max(run_end)
-    }
-
-    /// Returns the segments with bytes after the run, and the positions at which these bytes start.
-    pub fn rest(&self) -> impl DoubleEndedIterator<Item = (&Segment, u64)> {
-        let end = self.run.map(|run| run.end);
-        let segments = self.segments.iter().enumerate();
-        segments.filter_map(move |(index, segment)| match end {
-            Some(end) if index < end.segment => None,
-            Some(end) if index == end.segment => {
-                (end.position < segment.size_bytes).then_some((segment, end.position))
-            }
-            // An empty segment at the end of the intact part is no damage.
-            _ if segment.size_bytes == 0 && segment.base_offset == self.end().end_offset => None,
-            _ => Some((segment, 0)),
-        })
-    }
-
-    /// Returns whether the last byte of the log is that of an intact batch.
-    pub fn ends_with_whole_batch(&self) -> bool {
-        self.segments.last().is_some_and(|last| last.size_bytes > 0) && self.rest().next().is_none()
-    }
-
-    /// Returns whether at most the start of one batch follows the run, as in a copy of a file that
-    /// was growing. Blocks.
-    pub fn ends_without_damage(&self) -> bool {
-        self.after_run.is_none()
-            && self
-                .rest()
-                .all(|(segment, position)| ends_in_partial_batch(segment, position))
-    }
-
-    fn snapshot_end(&self) -> LogPosition {
-        match &self.snapshot {
-            Some((id, _)) => id.position(),
-            None => LogPosition::default(),
-        }
-    }
-
-    /// Finds the newest intact snapshot, the damaged ones that matter, and the voters.
-    fn read_snapshots(&mut self, dir: &Path) -> Result<(), MetadataLogError> {
-        for (id, path) in list_snapshots(dir)?.into_iter().rev() {
-            // Older snapshots are never read, except for the bootstrap records.
-            if self.snapshot.is_some() && id.end_offset > 0 {
-                continue;
-            }
-
-            if self.voters.is_none() {
-                self.read_snapshot_header(&path)?;
-            }
-
-            if snapshot_file::is_intact(&path).map_err(io_error(&path))? {
-                self.snapshot.get_or_insert((id, path));
+            let control = if header.is_control() {
+                ControlSummary::of(reader.batch())
             } else {
-                self.damaged_snapshots.push((id, path));
+                ControlSummary::default()
+            };
+
+            if let Some(voters) = control.voters {
+                self.voters = Some(voters);
             }
+            self.add_batch(&Batch {
+                start,
+                header,
+                has_leader_change: control.has_leader_change,
+            });
         }
         Ok(())
     }
 
-    /// Reads the control batches at the start of a snapshot, which may be intact even if the rest
-    /// is not.
-    fn read_snapshot_header(&mut self, path: &Path) -> Result<(), MetadataLogError> {
-        let mut reader = IntactBatches::open(path, 0).map_err(io_error(path))?;
-        while let Some(header) = reader.next_batch().map_err(io_error(path))?
-            && header.is_control()
-        {
-            self.read_control(reader.batch());
-        }
-        Ok(())
-    }
-
-    /// Records the voters of a control batch. Returns whether it has a LeaderChange record.
-    fn read_control(&mut self, batch: &[u8]) -> bool {
-        let Ok(Some((_, entries))) = decode_first(batch) else {
-            return false;
-        };
-
-        let mut starts_epoch = false;
-        for entry in entries {
-            match entry {
-                Entry::Control(ControlRecord::LeaderChange(change)) => {
-                    starts_epoch = true;
-                    self.voters = Some(change.voters.iter().map(|(id, _)| *id).collect());
-                }
-                Entry::Control(ControlRecord::KRaftVoters(voters)) => {
-                    self.voters = Some(voters.iter().map(|voter| voter.id).collect());
-                }
-                _ => {}
-            }
-        }
-        starts_epoch
-    }
-
-    /// Handles the next batch with a valid checksum. It continues the run, starts a new one, or
-    /// follows damage. `starts_epoch` is set if it has a LeaderChange record.
-    fn add_batch(&mut self, start: Boundary, header: &BatchHeader, starts_epoch: bool) {
+    /// Handles the next batch. It continues the run, starts a new run, or lies after the run.
+    fn add_batch(&mut self, batch: &Batch) {
         // The run cannot grow once there is a batch after it.
         if self.after_run.is_some() {
-            self.add_after_run(header);
+            self.add_after_run(batch);
             return;
         }
 
-        let adjacent = self.run.filter(|run| self.is_adjacent(run.end, start));
-        if let Some(run) = adjacent
-            && run.accepts_epoch(header, starts_epoch)
-        {
-            self.append_to_run(Some(run), start, header, starts_epoch);
-            return;
-        }
-
-        if self.may_start_run(start, header, adjacent.is_some()) {
+        let link = self.link_to_run(batch);
+        if let Link::Continues(run) = link {
+            self.append_to_run(Some(run), batch);
+        } else if self.may_start_run(batch, link) {
             // In an undamaged log, the only run begins with the first batch.
-            self.has_old_damage |= start != self.log_start();
-            self.append_to_run(None, start, header, starts_epoch);
-            return;
+            if batch.start != self.log_start() {
+                self.has_old_damage = true;
+            }
+            self.append_to_run(None, batch);
+        } else {
+            if self.may_end_with_damaged_batch(link) {
+                self.drop_unconfirmed();
+            }
+            self.add_after_run(batch);
         }
-
-        // This batch is the first one after the run. In two cases, the last batch of the run may be
-        // the damaged one instead:
-        // - The two batches are adjacent, and only their epochs conflict. Either epoch may be
-        //   wrong.
-        // - The run is a single batch that follows old damage. The damage may extend into the base
-        //   offset of that batch, which the checksum does not cover.
-        let is_single_batch_after_damage = self.has_old_damage && self.previous.is_none();
-        if adjacent.is_some() || is_single_batch_after_damage {
-            self.drop_unconfirmed();
-        }
-        self.add_after_run(header);
     }
 
-    /// Returns whether a new run may begin with this batch, because the snapshot contains all
-    /// records before it.
-    fn may_start_run(&self, start: Boundary, header: &BatchHeader, is_adjacent: bool) -> bool {
+    fn link_to_run(&self, batch: &Batch) -> Link {
+        let Some(run) = self.run else {
+            return Link::Gap;
+        };
+
+        if !self.is_adjacent(run.end, batch.start) {
+            Link::Gap
+        } else if run.accepts_epoch(batch) {
+            Link::Continues(run)
+        } else {
+            Link::EpochConflict
+        }
+    }
+
+    /// Returns whether a new run may begin with this batch and replace the current one.
+    fn may_start_run(&self, batch: &Batch, link: Link) -> bool {
         let snapshot = self.snapshot_end();
+
+        // All records before a new run are removed, so the snapshot must contain them.
         let has_needed_batches = self.run.is_some_and(|run| run.needed_from.is_some());
-        if start.offset > snapshot.end_offset || has_needed_batches {
+        if batch.start.offset > snapshot.end_offset || has_needed_batches {
             return false;
         }
 
-        // An adjacent batch gets here only if the run has rejected its epoch, so that epoch may be
-        // damaged. This does not matter if the snapshot contains the batch. Otherwise the batch
-        // must have the epoch of the snapshot.
-        let is_needed = header.next_offset() > snapshot.end_offset;
-        !is_adjacent || !is_needed || header.leader_epoch == snapshot.epoch
+        // After a conflict, the epoch of this batch may be damaged. That matters only for a needed
+        // batch, whose epoch the snapshot must then confirm.
+        if matches!(link, Link::EpochConflict) && self.is_needed(batch) {
+            return batch.header.leader_epoch == snapshot.epoch;
+        }
+        true
+    }
+
+    /// Returns whether the last batch of the run may be the reason why the next batch does not
+    /// continue it.
+    fn may_end_with_damaged_batch(&self, link: Link) -> bool {
+        match link {
+            Link::Continues(_) => false,
+            // Either of the two epochs may be wrong.
+            Link::EpochConflict => true,
+            // Old damage may extend into the base offset of the batch that follows it. Only a
+            // second batch in the run would have confirmed that offset.
+            Link::Gap => self.has_old_damage && self.run.is_some_and(|run| run.batch_count == 1),
+        }
     }
 
     /// Makes this batch the last one of the run. It continues `previous`, or begins a new run if
     /// that is `None`.
-    fn append_to_run(
-        &mut self,
-        previous: Option<Run>,
-        start: Boundary,
-        header: &BatchHeader,
-        starts_epoch: bool,
-    ) {
+    fn append_to_run(&mut self, previous: Option<Run>, batch: &Batch) {
+        let Batch { start, header, .. } = batch;
+
         let mut needed_from = previous.and_then(|run| run.needed_from);
-        if needed_from.is_none() && header.next_offset() > self.snapshot_end().end_offset {
-            needed_from = Some(start);
+        if needed_from.is_none() && self.is_needed(batch) {
+            needed_from = Some(*start);
         }
 
         let run_in_same_epoch = previous.filter(|run| run.epoch == header.leader_epoch);
-        // An epoch that begins without a LeaderChange record keeps the timestamp of its first batch
-        // until that record arrives. `accepts_epoch` compares the two.
-        let unannounced_since_ms = if starts_epoch {
+        let late_leader_change_max_ms = if batch.has_leader_change {
             None
         } else if let Some(run) = run_in_same_epoch {
-            run.unannounced_since_ms
+            run.late_leader_change_max_ms
         } else {
+            // This batch begins an epoch without a LeaderChange record.
             Some(header.max_timestamp)
         };
 
-        self.previous = previous;
+        self.run_before_last_batch = previous;
         self.run = Some(Run {
             needed_from,
             end: Boundary {
@@ -363,16 +378,23 @@ impl Scan {
                 offset: header.next_offset(),
             },
             epoch: header.leader_epoch,
+            batch_count: previous.map_or(0, |run| run.batch_count) + 1,
             is_confirmed: run_in_same_epoch.is_some(),
-            unannounced_since_ms,
+            late_leader_change_max_ms,
         });
     }
 
     /// Records a batch outside the run, unless the intact part contains its offsets.
-    fn add_after_run(&mut self, header: &BatchHeader) {
-        if header.next_offset() > self.end().end_offset {
-            self.record_after_run(header.leader_epoch, header.next_offset());
+    fn add_after_run(&mut self, batch: &Batch) {
+        let end_offset = batch.header.next_offset();
+        if end_offset > self.end().end_offset {
+            self.raise_after_run(batch.header.leader_epoch, end_offset);
         }
+    }
+
+    /// Returns whether the batch has records that the snapshot lacks.
+    fn is_needed(&self, batch: &Batch) -> bool {
+        batch.header.next_offset() > self.snapshot_end().end_offset
     }
 
     /// Returns where the first batch of an undamaged log begins.
@@ -407,33 +429,93 @@ impl Scan {
             && !run.is_confirmed
             && run.needed_from.is_some()
         {
-            self.run = self.previous.take();
-            self.record_after_run(run.epoch, run.end.offset);
+            self.run = self.run_before_last_batch.take();
+            self.raise_after_run(run.epoch, run.end.offset);
         }
     }
 
     /// Raises `after_run` to at least this epoch and this end offset.
-    fn record_after_run(&mut self, epoch: i32, end_offset: i64) {
+    fn raise_after_run(&mut self, epoch: i32, end_offset: i64) {
         let highest = self.after_run.unwrap_or(self.end());
         self.after_run = Some(LogPosition {
             epoch: highest.epoch.max(epoch),
             end_offset: highest.end_offset.max(end_offset),
         });
     }
+
+    /// Returns the end of the intact part.
+    pub fn end(&self) -> LogPosition {
+        let run_end = match self.run {
+            Some(run) if run.needed_from.is_some() => LogPosition {
+                epoch: run.epoch,
+                end_offset: run.end.offset,
+            },
+            // The snapshot contains all intact batches.
+            _ => LogPosition::default(),
+        };
+        self.snapshot_end().max(run_end)
+    }
+
+    fn snapshot_end(&self) -> LogPosition {
+        match &self.snapshot {
+            Some((id, _)) => id.position(),
+            None => LogPosition::default(),
+        }
+    }
+
+    /// Returns everything that follows the run, in log order: the rest of its last segment, and the
+    /// later segments.
+    pub fn tails(&self) -> Vec<Tail<'_>> {
+        let mut tails = Vec::new();
+        if let Some(run) = self.run
+            && let Some(segment) = self.segments.get(run.end.segment)
+            && run.end.position < segment.size_bytes
+        {
+            let position = run.end.position;
+            tails.push(Tail { segment, position });
+        }
+
+        let first_later_index = self.run.map_or(0, |run| run.end.segment + 1);
+        for segment in self.segments.iter().skip(first_later_index) {
+            // An empty segment at the end of the intact part is no damage.
+            if segment.size_bytes == 0 && segment.base_offset == self.end().end_offset {
+                continue;
+            }
+            tails.push(Tail {
+                segment,
+                position: 0,
+            });
+        }
+        tails
+    }
+
+    /// Returns whether the last byte of the log is that of an intact batch.
+    pub fn ends_with_whole_batch(&self) -> bool {
+        let last_segment_has_data = self.segments.last().is_some_and(|last| last.size_bytes > 0);
+        last_segment_has_data && self.tails().is_empty()
+    }
+
+    /// Returns whether at most the start of one batch follows the run, as in a copy of a file that
+    /// was growing. Blocks.
+    pub fn ends_without_damage(&self) -> bool {
+        self.after_run.is_none() && self.tails().iter().all(Tail::is_partial_batch)
+    }
 }
 
-/// Returns whether the bytes of a segment from `position` on are fewer than the batch that begins
-/// there. Blocks.
-fn ends_in_partial_batch(segment: &Segment, position: u64) -> bool {
-    let remaining_bytes = segment.size_bytes - position;
-    if remaining_bytes < HEADER_BYTES as u64 {
-        return true;
-    }
+impl Tail<'_> {
+    /// Returns whether the tail is shorter than the batch that begins there. Blocks.
+    fn is_partial_batch(&self) -> bool {
+        let size_bytes = self.segment.size_bytes - self.position;
+        if size_bytes < HEADER_BYTES as u64 {
+            return true;
+        }
 
-    let mut bytes = [0; HEADER_BYTES];
-    let read = File::open(&segment.path).and_then(|file| file.read_exact_at(&mut bytes, position));
-    if read.is_err() {
-        return false;
+        let mut bytes = [0; HEADER_BYTES];
+        let read = File::open(&self.segment.path)
+            .and_then(|file| file.read_exact_at(&mut bytes, self.position));
+        if read.is_err() {
+            return false;
+        }
+        BatchHeader::parse(&bytes).is_ok_and(|header| header.size_bytes() as u64 > size_bytes)
     }
-    BatchHeader::parse(&bytes).is_ok_and(|header| header.size_bytes() as u64 > remaining_bytes)
 }
