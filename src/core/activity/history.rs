@@ -150,6 +150,15 @@ struct Points {
     values: VecDeque<f64>,
 }
 
+/// The stored data for one series.
+#[derive(Default)]
+struct StoredSeries<'a> {
+    /// `None` if no values are stored.
+    points: Option<&'a Points>,
+    /// Time up to which samples of the series may have been dropped.
+    unknown_until_ms: Option<i64>,
+}
+
 impl Subject {
     /// Returns how many subjects of this kind can have their own series.
     fn entries_max(self) -> usize {
@@ -279,7 +288,10 @@ impl History {
     /// Returns a series up to the latest interval. It starts later than its range if the node has
     /// not run that long.
     pub fn series(&self, name: &SeriesName, range: Range) -> Series {
-        let (points, unknown_until_ms) = self.stored_points(name, range);
+        let StoredSeries {
+            points,
+            unknown_until_ms,
+        } = self.stored_series(name, range);
 
         let step_ms = range.step_ms();
         let last_step = self.latest_ms / step_ms;
@@ -305,25 +317,29 @@ impl History {
         }
     }
 
-    /// Returns the stored values of a series, and the time up to which its samples may have been
-    /// dropped.
-    fn stored_points(&self, name: &SeriesName, range: Range) -> (Option<&Points>, Option<i64>) {
+    fn stored_series(&self, name: &SeriesName, range: Range) -> StoredSeries<'_> {
         let Some(entries) = self.subjects.get(&name.metric.subject()) else {
-            return (None, None);
+            return StoredSeries::default();
         };
         let entry = match &name.subject {
             Some(subject) => entries.named.get(subject),
             None => Some(&entries.unnamed),
         };
         let Some(entry) = entry else {
-            return (None, entries.overflowed_ms);
+            return StoredSeries {
+                points: None,
+                unknown_until_ms: entries.overflowed_ms,
+            };
         };
 
         let points = entry
             .series
             .get(&name.metric)
             .map(|ranges| &ranges[range as usize]);
-        (points, entry.unknown_until_ms)
+        StoredSeries {
+            points,
+            unknown_until_ms: entry.unknown_until_ms,
+        }
     }
 }
 
@@ -336,33 +352,32 @@ impl Entries {
         // Read before the loop: an overflow in this call does not affect the subjects that get an
         // entry.
         let unknown_until_ms = self.overflowed_ms;
-        // Once a sample is too light to replace an entry, the following ones are too.
-        let mut may_replace = true;
 
-        for mut sample in samples {
+        let mut samples = samples.into_iter();
+        for mut sample in samples.by_ref() {
             let name = sample.name.take();
             let Some(name) = name.filter(|name| name.len() <= NAME_BYTES_MAX) else {
                 self.record_overflow(sample, time_ms);
                 continue;
             };
 
-            // Either way, a subject overflows: the removed one, or that of this sample.
-            if self.named.len() >= entries_max && may_replace {
-                if let Some(lightest) = self.replaceable_by(sample.weight, time_ms) {
-                    self.named.remove(&lightest);
-                } else {
-                    may_replace = false;
-                }
+            if self.named.len() >= entries_max {
+                let Some(lightest) = self.replaceable_by(sample.weight, time_ms) else {
+                    self.record_overflow(sample, time_ms);
+                    break;
+                };
+                self.named.remove(&lightest);
                 self.overflowed_ms = Some(time_ms);
             }
 
-            if self.named.len() < entries_max {
-                let entry = self.named.entry(name).or_default();
-                entry.unknown_until_ms = unknown_until_ms;
-                entry.record(sample, time_ms);
-            } else {
-                self.record_overflow(sample, time_ms);
-            }
+            let entry = self.named.entry(name).or_default();
+            entry.unknown_until_ms = unknown_until_ms;
+            entry.record(sample, time_ms);
+        }
+
+        // Once a sample is too light to replace an entry, the remaining ones are too.
+        for sample in samples {
+            self.record_overflow(sample, time_ms);
         }
     }
 
@@ -425,17 +440,7 @@ impl Points {
     /// Makes `step` the last step. Later steps exist only if the clock was set back, and are
     /// removed.
     fn set(&mut self, step: i64, value: f64, steps_max: i64) {
-        // Only the last `steps_max` steps are kept. The series starts anew if all of its values
-        // have expired, or if the clock was set back to before its first step.
-        let oldest_kept_step = step + 1 - steps_max;
-        let expired = (oldest_kept_step - self.first_step).max(0);
-        if step < self.first_step || expired >= self.values.len() as i64 {
-            self.values.clear();
-            self.first_step = step;
-        } else {
-            self.values.drain(..expired as usize);
-            self.first_step += expired;
-        }
+        self.expire(step, steps_max);
 
         let index = (step - self.first_step) as usize;
         if index >= self.values.capacity() {
@@ -447,6 +452,22 @@ impl Points {
         // `resize` fills skipped steps with NaN, or removes the values from `step` on.
         self.values.resize(index, f64::NAN);
         self.values.push_back(value);
+    }
+
+    /// Removes the values before the `steps_max` steps that end with `last_step`.
+    fn expire(&mut self, last_step: i64, steps_max: i64) {
+        let oldest_kept_step = last_step + 1 - steps_max;
+        let expired_count = (oldest_kept_step - self.first_step).max(0);
+
+        let are_all_expired = expired_count >= self.values.len() as i64;
+        let is_clock_set_back = last_step < self.first_step;
+        if are_all_expired || is_clock_set_back {
+            self.values.clear();
+            self.first_step = last_step;
+        } else {
+            self.values.drain(..expired_count as usize);
+            self.first_step += expired_count;
+        }
     }
 }
 
@@ -546,12 +567,14 @@ mod tests {
         for dropped in ["1", "51", "similar"] {
             assert_eq!(of(TopicBytesIn, Some(dropped)), [None, None]);
         }
+        // The shared series has the sum of the topics 1 to 50, and then the topic "similar".
         assert_eq!(of(TopicBytesIn, None), [Some(1275.0), Some(60.0)]);
     }
 
     #[test]
     fn complete_series_fit_into_16_mib() {
         let mut history = History::new(START_MS);
+        // The samples cover 25 hours, and the value of each is its number.
         for step in 1..=9000 {
             history.advance(START_MS + step * SAMPLE_INTERVAL_MS);
             history.record(
@@ -576,6 +599,7 @@ mod tests {
             .sum();
         // The name, the entry and one node of its map.
         let overhead_bytes = 1500;
+        // Each kind of subject has this number of metrics, and one unnamed entry.
         let bytes = [
             (Subject::Node, 7),
             (Subject::Disk, 2),

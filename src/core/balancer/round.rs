@@ -10,6 +10,13 @@
 //! time for which a partition is not copied again to even out the load. The *driver* is the broker
 //! or command that runs the rounds.
 //!
+//! A round has four steps:
+//!
+//! 1. It updates the traffic estimates, the timers and the history from the observation.
+//! 2. It cancels the running moves that cannot complete.
+//! 3. It plans all moves of the scope, and selects those that start now.
+//! 4. It turns these decisions into Admin requests, together with the throttles and cordons.
+//!
 //! The order of the actions makes a round safe to interrupt: a directive is written before the
 //! changes that it records, and deleted after they have been undone.
 
@@ -64,6 +71,7 @@ enum Mode {
 #[derive(Default)]
 struct Decisions {
     cancellations: Cancellations,
+    /// The planned moves that start in this round.
     started: Vec<PlannedMove>,
     /// The requests that the automation adds.
     new_requests: Vec<Directive>,
@@ -127,15 +135,9 @@ impl Balancer {
     /// Observes the cluster, decides what to cancel and to start, and derives the actions.
     fn run(&mut self, cluster: &Cluster, now_ms: u64, mode: Mode) -> Round {
         let ownership = Ownership::of(cluster);
-        let has_request = Scope::requested(cluster).has_optional_work();
-
-        // The model includes the estimated traffic, so the estimates are updated first.
-        self.growth.observe(cluster, now_ms);
-        let mut planner = self.planner(cluster, &ownership);
-        self.triggers.observe(&planner, now_ms);
-        self.history.observe(&planner.model, has_request, now_ms);
-
+        let mut planner = self.observe(cluster, &ownership, now_ms);
         let running = Running::of(&planner.model, &ownership);
+
         let (moves, decisions) = match mode {
             Mode::Drive | Mode::Watch => self.decide(&mut planner, &ownership, &running),
             Mode::Stop => (
@@ -174,6 +176,24 @@ impl Balancer {
             started,
             status,
         }
+    }
+
+    /// Updates the traffic estimates, the timers and the history. Returns the planner of the round.
+    fn observe<'a>(
+        &mut self,
+        cluster: &'a Cluster,
+        ownership: &'a Ownership<'a>,
+        now_ms: u64,
+    ) -> Planner<'a> {
+        let has_request = Scope::requested(cluster).has_optional_work();
+
+        // The model includes the estimated traffic, so the estimates are updated first.
+        self.growth.observe(cluster, now_ms);
+        let planner = self.planner(cluster, ownership);
+        self.triggers.observe(&planner, now_ms);
+        self.history.observe(&planner.model, has_request, now_ms);
+
+        planner
     }
 
     /// Returns all moves that are due, and the decisions of a regular round, which starts some of
@@ -244,33 +264,23 @@ impl Balancer {
         running: &Running,
     ) -> (Vec<PlannedMove>, Vec<Directive>) {
         let cluster = planner.model.cluster;
-        let mut scope = Scope::requested(cluster);
-        let has_request = scope.has_optional_work();
+        let has_request = Scope::requested(cluster).has_optional_work();
         report_maintenance_of_drained(planner);
 
-        let mut new_requests = Vec::new();
-        if let Some(obstacle) = self.reason_to_wait(&planner.model, running) {
-            // Only the optional work waits. The planner always includes drains and replication
-            // factors.
-            scope = Scope::default();
-            if has_request {
-                planner.obstacles.add(Cause::Load, obstacle, None);
-            }
-        } else {
-            new_requests = self.triggers.requests(&planner.model);
-            self.add_automatic_work(cluster, &new_requests, &mut scope);
-        }
+        let (mut scope, automatic_requests) = self.select_optional_work(planner, running);
         self.triggers.add_urgent_work(planner, &mut scope);
-
         planner.run(&scope);
         let moves = planner.moves();
 
-        // The automation stores a request only if the request leads to a move. `Cause` is ordered
-        // by descending priority, so the comparison selects `Load` and `Leaders`.
-        let evens_out_load = moves.iter().any(|(_, change)| change.cause >= Cause::Load);
-        if !evens_out_load {
-            new_requests.clear();
-        }
+        // The automation stores its requests only if they lead to a move.
+        let evens_out_load = moves
+            .iter()
+            .any(|(_, change)| matches!(change.cause, Cause::Load | Cause::Leaders));
+        let new_requests = if evens_out_load {
+            automatic_requests
+        } else {
+            Vec::new()
+        };
         self.history.record_automatic(&new_requests);
 
         // A request without moves normally counts as finished and is deleted. If only the cooldown
@@ -284,6 +294,30 @@ impl Balancer {
         }
 
         (moves, new_requests)
+    }
+
+    /// Returns the scope of the optional work, and the requests that the automation has added to
+    /// it. Both are empty while that work has to wait.
+    ///
+    /// Drains and replication factors do not wait, because the planner includes them in any scope.
+    fn select_optional_work(
+        &self,
+        planner: &mut Planner<'_>,
+        running: &Running,
+    ) -> (Scope, Vec<Directive>) {
+        let cluster = planner.model.cluster;
+        let mut scope = Scope::requested(cluster);
+
+        if let Some(obstacle) = self.reason_to_wait(&planner.model, running) {
+            if scope.has_optional_work() {
+                planner.obstacles.add(Cause::Load, obstacle, None);
+            }
+            return (Scope::default(), Vec::new());
+        }
+
+        let automatic_requests = self.triggers.requests(&planner.model);
+        self.add_automatic_work(cluster, &automatic_requests, &mut scope);
+        (scope, automatic_requests)
     }
 
     /// Returns why the optional work has to wait, or `None` if it can proceed.
@@ -347,16 +381,26 @@ fn actions(
     defaults.extend(decisions.new_requests.iter().map(ConfigChange::mark));
     defaults.extend(new_moves.iter().map(ConfigChange::mark));
 
-    // Running moves get their throttled replicas again, because
-    // `kafka-reassign-partitions --verify` clears the lists of a whole topic.
-    let running_moves = running_directives(model, ownership);
     let mut actions = vec![
         Action::Reassign(decisions.cancellations.reassignments),
         Action::MoveToDirs(decisions.cancellations.dir_moves),
-        throttles::remove_entries(cluster, ended_moves.iter().copied()),
-        Action::AlterDefaults(defaults),
-        throttles::add_entries(cluster, new_moves.iter().chain(&running_moves)),
     ];
+
+    // A directive must exist as long as the throttled replicas that it records. Those of ended
+    // moves are therefore removed before the directives change, and the new ones are added after.
+    actions.push(throttles::remove_entries(
+        cluster,
+        ended_moves.iter().copied(),
+    ));
+    actions.push(Action::AlterDefaults(defaults));
+
+    // Running moves get their throttled replicas again, because
+    // `kafka-reassign-partitions --verify` clears the lists of a whole topic.
+    let running_moves = running_directives(model, ownership);
+    actions.push(throttles::add_entries(
+        cluster,
+        new_moves.iter().chain(&running_moves),
+    ));
 
     // The rates are set before the moves start. Brokers without a move come afterwards, so that a
     // failure of their actions delays no move.
@@ -481,7 +525,8 @@ fn is_finished(planner: &Planner<'_>, directive: &Directive, is_quiet: bool) -> 
         }
         // The rate limit applies to all work, including work that is blocked now.
         Directive::Limit(_) => is_quiet && planner.obstacles.is_empty(),
-        // This marks requests that Apache Kafka's controller may have stored without authorization.
+        // This directive makes an operator confirm the requests that Apache Kafka's controller may
+        // have stored without authorization. It is no longer needed once they are all gone.
         Directive::Unconfirmed => !has_defaults_to_confirm(cluster),
         // A drain lasts until the broker is unregistered and no partition lists it, so that the
         // broker gets no new replicas before it stops.

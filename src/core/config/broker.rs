@@ -10,7 +10,9 @@
 //!
 //! Each value keeps its location, so that an error can name the file and the line.
 //!
-//! A problem prevents the start. A warning, also called a notice, is only logged.
+//! A problem prevents the start. A refusal is a problem with a setting that Apache Kafka accepts,
+//! but that Ottla can neither apply nor safely ignore. A warning, also called a notice, is only
+//! logged.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -51,10 +53,10 @@ pub struct Source<'a> {
 /// Settings of a container image, in addition to the file and the command line.
 #[derive(Debug, Default)]
 pub struct ContainerSettings {
-    /// Defaults that replace Kafka's, for keys that are not set elsewhere.
+    /// Defaults that replace Kafka's on every node.
     pub defaults: Vec<(String, String)>,
-    /// Changes to [`NO_FILE`], which applies unless the file or the variables define the role, id
-    /// or quorum.
+    /// Defaults that replace those of [`NO_FILE`]. Like them, they apply only if neither the file
+    /// nor the variables define the role, id or quorum of the node.
     pub single_node_defaults: Vec<(String, String)>,
     /// Environment variable, key and value. These take precedence over the file.
     pub variables: Vec<(String, String, String)>,
@@ -115,9 +117,9 @@ pub struct BrokerConfig {
     /// Whether these are the settings of a client, converted to the keys of a node. Errors then
     /// name no listener, because the user has configured none.
     pub(super) is_client: bool,
-    /// Set only in a copy to which dynamic TLS or SASL values were added (see `sasl::changed`). It
-    /// is the original configuration, which controller listeners continue to use.
-    pub(super) without_dynamic: Option<Arc<Self>>,
+    /// `sasl::changed` adds dynamic TLS and SASL values to a copy of the file's configuration. In
+    /// such a copy, this field is the original, which controller listeners continue to use.
+    pub(super) file_config: Option<Arc<Self>>,
     startup_warnings: StartupWarnings,
 }
 
@@ -202,10 +204,12 @@ impl BrokerConfig {
         Ok(config)
     }
 
-    /// Reads the configuration for a tool that does not start the node, with the checks that
-    /// `kafka-storage.sh` makes. Also returns the problems that prevent a start but do not affect
-    /// the tool: invalid logins or key stores, and settings that Ottla rejects. They may depend on
-    /// the environment of the service, such as `KAFKA_OPTS`.
+    /// Reads the configuration for a tool that does not start the node. The call fails only on the
+    /// checks that `kafka-storage.sh` also makes.
+    ///
+    /// On success, the second value lists the problems that would prevent a start, and can be
+    /// empty: invalid logins or key stores, and refusals. They do not affect the tool, and may
+    /// depend on variables such as `KAFKA_OPTS` that only the service has.
     pub fn load_for_tool(source: &Source<'_>) -> Result<(Self, StartError), StartError> {
         let mut config = Self::read(source, &ContainerSettings::default())?;
 
@@ -218,9 +222,11 @@ impl BrokerConfig {
         config
             .startup_warnings
             .add_security(findings.security_warnings);
-        let problems = config.problems(findings.problems);
+        let start_problems = StartError {
+            problems: config.problems(findings.problems),
+        };
 
-        Ok((config, StartError { problems }))
+        Ok((config, start_problems))
     }
 
     /// Reads all values and validates each one on its own.
@@ -396,7 +402,7 @@ impl BrokerConfig {
             bootstrap_controllers,
             java,
             is_client: false,
-            without_dynamic: None,
+            file_config: None,
             startup_warnings: startup_warnings::of(&originals),
             originals,
         })
@@ -446,11 +452,13 @@ fn read_sources(
         Some(path) => read_file(path)?,
         None => Originals::new(),
     };
-    let variable_keys = container.variables.iter().map(|(_, key, _)| key);
-    let uses_single_node_defaults = !file
-        .keys()
-        .chain(variable_keys)
-        .any(|key| defines_node(key));
+
+    let file_defines_node = file.keys().any(|key| defines_node(key));
+    let variables_define_node = container
+        .variables
+        .iter()
+        .any(|(_, key, _)| defines_node(key));
+    let uses_single_node_defaults = !file_defines_node && !variables_define_node;
 
     let mut originals = if uses_single_node_defaults {
         single_node_defaults(container)
@@ -523,10 +531,10 @@ pub(super) fn insert(originals: &mut Originals, key: &str, value: &str, location
 /// Resolves backslash escapes in the value of an environment variable. Apache Kafka's images write
 /// these variables into a `server.properties`, whose parser does the same.
 fn unescaped(key: &str, value: &str) -> String {
-    let mut entries = properties::parse(&format!("{key}={value}")).unwrap_or_default();
-    // A value with a line break can parse as several entries. It is then used unchanged.
-    match entries.pop() {
-        Some(entry) if entries.is_empty() => entry.value,
+    let entries = properties::parse(&format!("{key}={value}")).unwrap_or_default();
+    match entries.as_slice() {
+        [entry] => entry.value.clone(),
+        // The value has an invalid escape, or a line break that splits it into several entries.
         _ => value.to_owned(),
     }
 }

@@ -2,7 +2,13 @@
 //!
 //! Encryption and authentication are configured with the same keys as connections between nodes,
 //! and are read by the same code: the client acts as a node that connects to a listener named
-//! [`LISTENER`].
+//! [`LISTENER`]. [`ClientConfig::connection`] works in three steps:
+//!
+//! 1. Translate the client's keys to those of a node, mostly by adding the listener prefix.
+//! 2. Parse the result as the configuration of a node.
+//! 3. Translate the keys in any error back, so that the error names the key that the user wrote.
+//!
+//! Some keys of librdkafka and kcat are accepted too, and are converted to their Java equivalents.
 
 use std::path::Path;
 
@@ -56,13 +62,14 @@ impl ClientConfig {
             originals.entry(MECHANISM.to_owned()).or_insert(mechanism);
         }
 
-        // `sasl.username` and `sasl.password` take precedence over `sasl.jaas.config`, and a trust
-        // store over `ssl.ca.location`. Remove them from the file's values, or they would hide the
-        // override.
-        if overrides.iter().any(|(key, _)| key == JAAS) {
+        // An override must also win against a different key in the file that would normally take
+        // precedence: `sasl.username` and `sasl.password` hide `sasl.jaas.config`, and a trust
+        // store hides `ssl.ca.location`.
+        let is_overridden = |name: &str| overrides.iter().any(|(key, _)| key == name);
+        if is_overridden(JAAS) {
             originals.retain(|key, _| key != USERNAME && key != PASSWORD);
         }
-        if overrides.iter().any(|(key, _)| key == CA_LOCATION) {
+        if is_overridden(CA_LOCATION) {
             originals.retain(|key, _| !key.starts_with(TRUSTSTORE));
         }
 
@@ -155,31 +162,6 @@ impl ClientConfig {
         })
     }
 
-    /// Returns the configuration of a node that connects to [`LISTENER`] as this client does to
-    /// brokers.
-    fn node_config(&self, protocol: SecurityProtocol) -> Result<BrokerConfig, StartError> {
-        let mut originals = self.node_settings();
-        if protocol.has_sasl()
-            && let Some(module) = self.login_module().map_err(|error| self.locate(error))?
-        {
-            let key = format!("{LISTENER_PREFIX}{}.{JAAS}", self.mechanism());
-            broker::insert(&mut originals, &key, &module, ValueLocation::BuiltIn);
-        }
-
-        // The user wrote the keys without the listener prefix, so errors must name them that way.
-        let problems: Vec<_> = broker::check_values(&originals, None)
-            .into_iter()
-            .map(|problem| problem.replace(LISTENER_PREFIX, ""))
-            .collect();
-        if !problems.is_empty() {
-            return Err(StartError { problems });
-        }
-
-        let mut node = BrokerConfig::assemble(originals, self.java.clone())?;
-        node.is_client = true;
-        Ok(node)
-    }
-
     /// Returns the TLS settings for a service that is not a broker, or `None` if there are none.
     /// They are the usual `ssl.*` keys of a client, preceded by `prefix`.
     pub fn tls_with_prefix(&self, prefix: &str) -> Result<Option<TlsClientSettings>, StartError> {
@@ -209,6 +191,31 @@ impl ClientConfig {
         })?;
 
         Ok(connection.tls)
+    }
+
+    /// Returns the configuration of a node that connects to [`LISTENER`] as this client does to
+    /// brokers.
+    fn node_config(&self, protocol: SecurityProtocol) -> Result<BrokerConfig, StartError> {
+        let mut originals = self.node_values();
+        if protocol.has_sasl()
+            && let Some(module) = self.login_module().map_err(|error| self.locate(error))?
+        {
+            let key = format!("{LISTENER_PREFIX}{}.{JAAS}", self.mechanism());
+            broker::insert(&mut originals, &key, &module, ValueLocation::BuiltIn);
+        }
+
+        // The user wrote the keys without the listener prefix, so errors must name them that way.
+        let problems: Vec<_> = broker::check_values(&originals, None)
+            .into_iter()
+            .map(|problem| problem.replace(LISTENER_PREFIX, ""))
+            .collect();
+        if !problems.is_empty() {
+            return Err(StartError { problems });
+        }
+
+        let mut node = BrokerConfig::assemble(originals, self.java.clone())?;
+        node.is_client = true;
+        Ok(node)
     }
 
     fn protocol(&self) -> Result<SecurityProtocol, SettingError> {
@@ -260,7 +267,7 @@ impl ClientConfig {
 
     /// Translates the client's TLS and SASL settings to the keys of a node. For example,
     /// `ssl.keystore.location` becomes `listener.name.client.ssl.keystore.location`.
-    fn node_settings(&self) -> Originals {
+    fn node_values(&self) -> Originals {
         // The defaults of a single node provide the keys that every node requires.
         let mut settings = Originals::new();
         for (key, value) in broker::NO_FILE {
@@ -302,7 +309,7 @@ fn escape_jaas_value(text: &str) -> String {
 fn node_key(key: &str, mechanism: &str) -> Option<String> {
     match key {
         MECHANISM => Some(NODE_MECHANISM.into()),
-        // `login_module` converts the first two, and `node_settings` the CA file.
+        // These keys of librdkafka are converted separately, by `login_module` and `node_values`.
         USERNAME | PASSWORD | CA_LOCATION => None,
         // Nodes read these keys only with the listener and the mechanism.
         JAAS | "sasl.login.callback.handler.class" => {
@@ -324,10 +331,11 @@ fn client_key(node_key: &str) -> &str {
         return node_key;
     };
 
-    // Some keys have the mechanism as another prefix.
-    key.find("sasl.")
-        .and_then(|start| key.get(start..))
-        .unwrap_or(key)
+    // Drop the mechanism from a key such as `plain.sasl.jaas.config`.
+    match key.find("sasl.") {
+        Some(start) => key.split_at(start).1,
+        None => key,
+    }
 }
 
 #[cfg(test)]

@@ -5,8 +5,14 @@
 //! then run as the anonymous principal. Other clusters require a login, unless a principal is
 //! configured.
 //!
-//! The console has no users of its own for password logins. It accepts the passwords of some of the
-//! node's Kafka listeners, which are called login listeners.
+//! The console has no users of its own. It takes them from the node's Kafka listeners: those in
+//! `ottla.console.login.listeners`, or by default all broker listeners. These listeners are called
+//! login candidates, and serve both kinds of login:
+//!
+//! - A password login accepts their users. By default, this excludes listeners that also require a
+//!   client certificate. The remaining candidates are called login listeners.
+//! - A login with OpenID Connect takes the user name from the same token claim as they do, so that
+//!   a user has the same principal in the console and on the listener.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -248,29 +254,14 @@ impl<'a> Reader<'a> {
         Self { config, findings }
     }
 
-    fn metrics_allowlist(&mut self) -> MetricsAllowlist {
-        const KEY: Key<Vec<String>> = keys::OTTLA_METRICS_ALLOWLIST;
-
-        let mut patterns = Vec::new();
-        for text in self.config.get(KEY) {
-            match JavaPattern::whole(&text, Limits::NAMES) {
-                Ok(pattern) => patterns.push(pattern),
-                Err(why) => self.reject(KEY, format!("{text}: {why}")),
-            }
-        }
-
-        MetricsAllowlist { patterns }
-    }
-
+    /// Reads all settings. Their problems are reported in the order in which they are read here.
     fn settings(&mut self) -> ConsoleSettings {
         let config = self.config;
 
         let configured_principal = self.principal();
         let is_principal_configured = configured_principal.is_some();
-        let principal = match configured_principal {
-            None if is_open(config) => Some(ANONYMOUS.to_owned()),
-            configured => configured,
-        };
+        let default_principal = is_open(config).then(|| ANONYMOUS.to_owned());
+        let principal = configured_principal.or(default_principal);
 
         let url = self.url(
             keys::OTTLA_CONSOLE_URL.name(),
@@ -333,6 +324,20 @@ impl<'a> Reader<'a> {
         Some(principal)
     }
 
+    fn metrics_allowlist(&mut self) -> MetricsAllowlist {
+        const KEY: Key<Vec<String>> = keys::OTTLA_METRICS_ALLOWLIST;
+
+        let mut patterns = Vec::new();
+        for text in self.config.get(KEY) {
+            match JavaPattern::whole(&text, Limits::NAMES) {
+                Ok(pattern) => patterns.push(pattern),
+                Err(why) => self.reject(KEY, format!("{text}: {why}")),
+            }
+        }
+
+        MetricsAllowlist { patterns }
+    }
+
     fn tls_listener(&mut self) -> Option<Listener> {
         let name = not_empty(self.config.get(keys::OTTLA_CONSOLE_TLS_LISTENER))?;
 
@@ -376,7 +381,8 @@ impl<'a> Reader<'a> {
     /// their users with the password alone.
     fn login_listeners(&self, mut candidates: Vec<String>) -> Vec<String> {
         let config = self.config;
-        if !config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS).is_empty() {
+        let is_configured = !config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS).is_empty();
+        if is_configured {
             return candidates;
         }
 
@@ -475,16 +481,21 @@ impl<'a> Reader<'a> {
         for tokens in token_rules {
             match tokens {
                 TokenRules::Signed(rules, _) => return rules.subject_claim,
-                TokenRules::Strimzi(rules, _) => match rules.usernames.first() {
-                    Some(name) if name.prefix.is_empty() => return name.claim.clone(),
+                TokenRules::Strimzi(rules, _) => {
+                    if let Some(username) = rules.usernames.first()
+                        && username.prefix.is_empty()
+                    {
+                        return username.claim.clone();
+                    }
+
                     // The listener puts a prefix before the user name, which the console cannot do.
                     // Without the prefix, the user could get the name and the permissions of
                     // another principal.
-                    _ => self.reject(
+                    self.reject(
                         keys::OTTLA_CONSOLE_OIDC_ISSUER_URL,
                         "cannot be combined with a login listener that has oauth.username.prefix",
-                    ),
-                },
+                    );
+                }
                 // Unsigned tokens do not come from an identity provider.
                 TokenRules::Unsigned(_) => {}
             }

@@ -72,11 +72,11 @@ pub enum Valid {
     /// A list from which duplicates are removed.
     Distinct,
     /// Like `Distinct`, with at least one value.
-    DistinctSome,
+    NonEmptyDistinct,
     /// Like `Distinct`, limited to these values; can be empty.
     ListOf(&'static [&'static str]),
     /// Like `Distinct`, limited to these values; must not be empty.
-    SomeOf(&'static [&'static str]),
+    NonEmptyListOf(&'static [&'static str]),
     /// Not null, but possibly empty.
     NonNull,
     NonEmpty,
@@ -99,14 +99,14 @@ impl fmt::Display for Valid {
             Self::AtLeast(low) => write!(f, "[{low},...]"),
             Self::Between(low, high) => write!(f, "[{low},...,{high}]"),
             Self::BetweenDouble(low, high) => write!(f, "[{low},...,{high}]"),
-            Self::OneOf(names) | Self::ListOf(names) | Self::SomeOf(names) => {
+            Self::OneOf(names) | Self::ListOf(names) | Self::NonEmptyListOf(names) => {
                 write!(f, "[{}]", names.join(", "))
             }
             Self::OneOfIgnoringCase(names) => {
                 write!(f, "(case insensitive) [{}]", names.join(", "))
             }
             Self::Distinct => f.write_str("any list"),
-            Self::DistinctSome => f.write_str("non-empty list"),
+            Self::NonEmptyDistinct => f.write_str("non-empty list"),
             Self::NonNull => f.write_str("non-null string"),
             Self::NonEmpty => f.write_str("non-empty string"),
             Self::GzipLevel => f.write_str("[1,...,9] or -1"),
@@ -188,14 +188,6 @@ impl ConfigDef {
     pub const fn is_read_only(&self) -> bool {
         matches!(self.update_mode, UpdateMode::ReadOnly)
     }
-
-    /// Marks the key as internal.
-    pub const fn internal(self) -> Self {
-        Self {
-            internal: true,
-            ..self
-        }
-    }
 }
 
 /// Declares a table of keys for a resource type, and a module `keys` with a typed constant for each
@@ -208,11 +200,25 @@ impl ConfigDef {
 ///     "doc";
 /// ```
 ///
-/// The default is a string, `null` or `required`. `internal` can follow the support level.
+/// The default is a string, `null` or `required`. The word `internal` can follow the support level.
+/// For example, this entry declares the constant `keys::NUM_PARTITIONS` of the type `Key<i32>`:
+///
+/// ```text
+/// NUM_PARTITIONS
+///     "num.partitions" Int = "1",
+///     AtLeast(1), Medium ReadOnly Used,
+///     "Number of partitions of topics that are created without one.";
+/// ```
 macro_rules! config_defs {
-    ($table:ident for $resource:ident:
-     $($constant:ident $name:literal $kind:ident = $default:tt, $valid:expr,
-       $importance:ident $mode:ident $support:ident $($internal:ident)?, $doc:literal;)*) => {
+    (
+        $table:ident for $resource:ident:
+        $(
+            $constant:ident
+                $name:literal $kind:ident = $default:tt,
+                $valid:expr, $importance:ident $mode:ident $support:ident $($internal:ident)?,
+                $doc:literal;
+        )*
+    ) => {
         pub static $table: &[$crate::def::ConfigDef] = &[$(*keys::$constant.def,)*];
 
         /// Typed constants for the keys of one table.
@@ -230,21 +236,26 @@ macro_rules! config_defs {
                     valid: $valid,
                     importance: $crate::def::Importance::$importance,
                     update_mode: $crate::def::UpdateMode::$mode,
-                    internal: false,
+                    internal: config_defs!(@is_internal $($internal)?),
                     support: $crate::def::Support::$support,
                     doc: $doc,
-                }$(.$internal())?,
+                },
                 types: std::marker::PhantomData,
             };)*
         }
     };
+
+    // Whether the entry has the word `internal`.
+    (@is_internal) => { false };
+    (@is_internal internal) => { true };
 
     // The default of a key.
     (@default null) => { $crate::def::Default::Null };
     (@default required) => { $crate::def::Default::Required };
     (@default $text:literal) => { $crate::def::Default::Value($text) };
 
-    // The Rust type of a value. A list without a default is empty rather than `None`.
+    // The Rust type of a value. With the default `null`, it is an `Option` of the type that a
+    // required key would have. A list is never an `Option`, because it can be empty instead.
     (@type List $default:tt) => { Vec<String> };
     (@type $kind:ident null) => { Option<config_defs!(@type $kind required)> };
     (@type Boolean $default:tt) => { bool };

@@ -1,5 +1,9 @@
-//! Generates `docs/operating/configs.md` from the setting definitions; the test fails if the page
-//! is out of date.
+//! Two tests that keep `docs/operating/configs.md` correct:
+//!
+//! - The first generates the page from the definitions of the keys, and fails if the page in the
+//!   repository differs.
+//! - The second checks that the code reads each key that the page lists as supported. It searches
+//!   the source files for the constant of the key, such as `keys::NUM_PARTITIONS`.
 //!
 //! `OTTLA_WRITE_DOCS=1 cargo test -p ottla-config docs_page` updates the page.
 
@@ -8,53 +12,52 @@ use std::path::{Path, PathBuf};
 
 use super::balancer::{Automation, BalancerSettings, PREFIX};
 use super::broker::NO_FILE;
-use super::def::{ConfigDef, Default, Kind, Support, UpdateMode, Valid};
+use super::def::{ConfigDef, Default, Support, UpdateMode, Valid};
 use super::defs::{self, Scope};
 use super::synonyms;
 
-const HEAD: &str = "# Configuration
+const INTRODUCTION: &str = include_str!("testdata/docs-page-introduction.txt");
+/// The section on the balancer, up to the header of its table.
+const BALANCER_INTRODUCTION: &str = include_str!("testdata/docs-page-balancer.txt");
 
-Generated from `src/core/config/defs`. Ottla reads the `server.properties` of Apache Kafka and \
-                    knows every setting of Apache Kafka
-4.4.0, with the same types, defaults and limits. The column *Ottla* shows what a setting does:
+#[test]
+fn configuration_page_matches_the_definitions() {
+    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operating/configs.md");
+    let expected = page();
+    if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
+        std::fs::write(&path, &expected).expect("docs/operating/configs.md is writable");
+    }
 
-- **supported**: Ottla applies the value.
-- **n/a**: the setting concerns a part that Ottla does not have, such as the JVM or its thread \
-                    pools. It has no effect.
-- **accepted**: the value is checked, stored and returned to clients, but has no effect yet. Ottla \
-                    logs a warning if it is not the default.
-
-Ottla refuses to start with settings that it cannot ignore safely: custom authorizers and \
-                    policies, other storage plugins, TLS without a key,
-and SASL without a supported mechanism.
-
-The column *change* shows whether a setting can be changed at runtime: *restart* (no), *broker* \
-                    (for a single broker), *cluster* (for a
-single broker or all). Internal settings are marked with `*`.
-
-The first value that exists applies: topic or group, dynamic broker setting, dynamic default of \
-                    all brokers, `--override`,
-`server.properties`, default.
-
-- Settings that begin with `ottla.` exist only in Ottla. Apache Kafka ignores them.
-- Unknown settings are ignored with a warning.
-- Of the JVM options in `KAFKA_OPTS` and [the other variables](security.md#options-of-the-jvm), \
-                    these have an effect:
-  `-Djava.security.auth.login.config` and the properties that its file refers to, \
-                    `-Djava.security.krb5.conf`,
-  `-Djava.security.krb5.realm`, `-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls`, \
-                    `-Djavax.net.ssl.trustStore` and
-  `-Djavax.net.ssl.trustStorePassword` (where the settings name no trust store), and the \
-                    `-javaagent` of the
-  [JMX exporter](kafka-dashboards.md). Options that restrict access prevent the start if Ottla \
-                    cannot apply them.
-- Of the settings for TLS and SASL, only key stores and trust stores change at runtime
-  ([dynamic security settings](security.md#dynamic-settings)).
-";
+    let found = std::fs::read_to_string(&path).expect("docs/operating/configs.md exists");
+    assert!(
+        found == expected,
+        "docs/operating/configs.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-config \
+         docs_page"
+    );
+}
 
 fn page() -> String {
-    let mut page = HEAD.to_owned();
+    let mut page = INTRODUCTION.to_owned();
+    add_defaults_section(&mut page);
 
+    add_section(&mut page, "Topics", defs::all(Scope::Topic));
+    add_section(&mut page, "Brokers", defs::all(Scope::Broker));
+    add_section(
+        &mut page,
+        "Brokers, dynamic settings only",
+        defs::DYNAMIC_ONLY,
+    );
+    add_section(&mut page, "Groups", defs::all(Scope::Group));
+    add_section(&mut page, "Client metrics", defs::all(Scope::ClientMetrics));
+    add_section(&mut page, "Ottla", defs::OTTLA);
+    add_balancer_section(&mut page);
+
+    page
+}
+
+/// Lists the settings of a node without a file. The HTML comments are instructions for the test
+/// that runs the examples of the documentation.
+fn add_defaults_section(page: &mut String) {
     page.push_str(
         "\n## Defaults without a file\n\nWithout a `server.properties`, Ottla starts with these \
          settings:\n\n",
@@ -67,50 +70,11 @@ fn page() -> String {
         "```\n\n<!-- test: run ottla format --config server.properties --cluster-id=\"$(ottla \
          random-uuid)\" --standalone; start server.properties; clients localhost:9092 -->\n",
     );
-
-    for (title, defs) in [
-        ("Topics", defs::all(Scope::Topic).collect::<Vec<_>>()),
-        ("Brokers", defs::all(Scope::Broker).collect()),
-        (
-            "Brokers, dynamic settings only",
-            defs::DYNAMIC_ONLY.iter().collect(),
-        ),
-        ("Groups", defs::all(Scope::Group).collect()),
-        ("Client metrics", defs::all(Scope::ClientMetrics).collect()),
-        ("Ottla", defs::OTTLA.iter().collect()),
-    ] {
-        section(&mut page, title, defs);
-    }
-    balancer_section(&mut page);
-
-    page
 }
 
-const BALANCER: &str = "
-## Balancer
-
-These settings exist only as dynamic defaults of all brokers: `ottla config set broker/default \
-                        ottla.balancer.rate=100000000`.
-They have no effect in `server.properties`. Rates are in bytes per second, for each broker and \
-                        direction.
-
-Other keys with the prefix `ottla.balancer.` hold the state of running operations; `ottla \
-                        balance`, `ottla broker` and `ottla cluster roll`
-write and delete them. A change of any key with this prefix needs Alter and AlterConfigs on the \
-                        cluster.
-
-Tools that manage configs leave these keys alone. DescribeConfigs lists them only for `ottla \
-                        config get`, the console, and requests that name them.
-The old AlterConfigs request keeps them, and fails if it contains a new value for one.
-
-Apache Kafka stores these keys, but does not validate them, needs only AlterConfigs, and hides \
-                        their values. Ottla ignores invalid values.
-
-| key | default | meaning |
-|-|-|-|
-";
-
-fn balancer_section(page: &mut String) {
+/// The settings of the balancer have no [`ConfigDef`], so their descriptions are written here.
+fn add_balancer_section(page: &mut String) {
+    // Destructuring makes a new setting a compile error until it is listed here.
     let BalancerSettings {
         auto,
         cooldown_ms,
@@ -120,12 +84,12 @@ fn balancer_section(page: &mut String) {
         tolerance_percent,
         exclude_topics,
     } = BalancerSettings::default();
-    let auto: Vec<_> = auto.into_iter().map(Automation::name).collect();
-    let kinds = Automation::ALL.map(Automation::name).join("`, `");
-    let kinds = format!("Work that starts without a command: any of `{kinds}`.");
+    let default_kinds: Vec<_> = auto.into_iter().map(Automation::name).collect();
+    let all_kinds = Automation::ALL.map(Automation::name).join("`, `");
+    let auto_meaning = format!("Work that starts without a command: any of `{all_kinds}`.");
 
     let rows = [
-        ("auto", auto.join(","), kinds.as_str()),
+        ("auto", default_kinds.join(","), auto_meaning.as_str()),
         (
             "cooldown.ms",
             cooldown_ms.to_string(),
@@ -154,10 +118,14 @@ fn balancer_section(page: &mut String) {
         ),
     ];
 
-    page.push_str(BALANCER);
+    page.push('\n');
+    page.push_str(BALANCER_INTRODUCTION);
     for (name, default, meaning) in rows {
         let name = format!("{PREFIX}{name}");
-        super::balancer::validate(&name, &default, false).expect("a setting");
+        let is_per_broker = false;
+        super::balancer::validate(&name, &default, is_per_broker)
+            .expect("a valid name and default");
+
         let default = match default.as_str() {
             "" => "(empty)".to_owned(),
             default => format!("`{default}`"),
@@ -166,14 +134,16 @@ fn balancer_section(page: &mut String) {
     }
 }
 
-fn section(page: &mut String, title: &str, mut defs: Vec<&'static ConfigDef>) {
+/// Adds a heading, the number of supported keys, and a table of the keys sorted by name.
+fn add_section(page: &mut String, title: &str, defs: impl IntoIterator<Item = &'static ConfigDef>) {
+    let mut defs: Vec<&ConfigDef> = defs.into_iter().collect();
     defs.sort_by_key(|def| def.name);
 
-    let count = |support| defs.iter().filter(|def| def.support == support).count();
-    let used = count(Support::Used);
-    let not_applicable = match count(Support::NotApplicable) {
+    let count_with = |support| defs.iter().filter(|def| def.support == support).count();
+    let used = count_with(Support::Used);
+    let not_applicable = match count_with(Support::NotApplicable) {
         0 => String::new(),
-        not_applicable => format!(", {not_applicable} not applicable"),
+        count => format!(", {count} not applicable"),
     };
 
     page.push_str(&format!(
@@ -210,12 +180,8 @@ fn row(def: &ConfigDef) -> String {
         Support::NotApplicable => "n/a",
         Support::Accepted => "accepted",
     };
-    let kind = if def.kind == Kind::Password {
-        "password"
-    } else {
-        &def.kind.name().to_lowercase()
-    };
 
+    let kind = def.kind.name().to_lowercase();
     let mark = if def.internal { "*" } else { "" };
     let name = def.name;
     format!(
@@ -225,19 +191,81 @@ fn row(def: &ConfigDef) -> String {
 }
 
 #[test]
-fn configuration_page_matches_the_definitions() {
-    let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operating/configs.md");
-    let expected = page();
-    if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
-        std::fs::write(&path, &expected).expect("docs/operating/configs.md is writable");
+fn supported_keys_are_read() {
+    let src = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("the crate is in src/core");
+    let mut sources = String::new();
+    collect_sources(src, &mut sources);
+    let usage = KeyUsage::of(&sources);
+
+    let mut unread = Vec::new();
+    for (scope, def) in all_definitions() {
+        if def.support == Support::Used && !usage.has_effect(scope, def.name) {
+            unread.push((scope, def.name));
+        }
     }
 
-    let found = std::fs::read_to_string(&path).expect("docs/operating/configs.md exists");
     assert!(
-        found == expected,
-        "docs/operating/configs.md is out of date: OTTLA_WRITE_DOCS=1 cargo test -p ottla-config \
-         docs_page"
+        unread.is_empty(),
+        "documented as supported, but never read: {unread:?}"
     );
+}
+
+/// Returns every key on the page, except those of the balancer, with its resource type.
+fn all_definitions() -> Vec<(Scope, &'static ConfigDef)> {
+    let mut definitions = Vec::new();
+    for scope in [
+        Scope::Topic,
+        Scope::Broker,
+        Scope::Group,
+        Scope::ClientMetrics,
+    ] {
+        for def in defs::all(scope) {
+            definitions.push((scope, def));
+        }
+    }
+    for def in defs::DYNAMIC_ONLY.iter().chain(defs::OTTLA) {
+        definitions.push((Scope::Broker, def));
+    }
+
+    definitions
+}
+
+/// Finds out which keys the source code uses.
+struct KeyUsage<'a> {
+    /// All identifiers and Rust paths in the source code.
+    paths: HashSet<&'a str>,
+}
+
+impl<'a> KeyUsage<'a> {
+    fn of(sources: &'a str) -> Self {
+        let is_path_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == ':';
+        let paths = sources.split(|c: char| !is_path_char(c)).collect();
+        Self { paths }
+    }
+
+    /// Returns whether the code reads the key, or a key that inherits its default from it.
+    fn has_effect(&self, scope: Scope, name: &str) -> bool {
+        self.is_read(scope, name) || (scope == Scope::Broker && self.is_read_as_default(name))
+    }
+
+    fn is_read(&self, scope: Scope, name: &str) -> bool {
+        self.paths.contains(constant_path(scope, name).as_str())
+    }
+
+    /// Returns whether the code reads a topic or group key that inherits from this broker key.
+    fn is_read_as_default(&self, broker_key: &str) -> bool {
+        let is_topic_default = defs::all(Scope::Topic)
+            .filter(|def| synonyms::topic_default(def.name) == Some(broker_key))
+            .any(|def| self.is_read(Scope::Topic, def.name));
+        let is_group_default = defs::all(Scope::Group)
+            .filter(|def| synonyms::group_default(def.name).as_deref() == Some(broker_key))
+            .any(|def| self.is_read(Scope::Group, def.name));
+
+        is_topic_default || is_group_default
+    }
 }
 
 /// The files of this crate that apply settings. The others only validate or describe them.
@@ -286,50 +314,4 @@ fn constant_path(scope: Scope, name: &str) -> String {
         Scope::ClientMetrics => "keys::client_metrics",
     };
     format!("{module}::{}", name.to_uppercase().replace('.', "_"))
-}
-
-#[test]
-fn supported_keys_are_read() {
-    let src = Path::new(env!("CARGO_MANIFEST_DIR"))
-        .ancestors()
-        .nth(2)
-        .expect("the crate is in src/core");
-    let mut sources = String::new();
-    collect_sources(src, &mut sources);
-    let words: HashSet<&str> = sources
-        .split(|c: char| !c.is_ascii_alphanumeric() && !"_:".contains(c))
-        .collect();
-
-    let is_read = |scope: Scope, name: &str| words.contains(constant_path(scope, name).as_str());
-    // A broker key is also in use if a topic or group key that inherits from it is read.
-    let is_inherited = |key: &str| {
-        let mut topics =
-            defs::all(Scope::Topic).filter(|def| synonyms::topic_default(def.name) == Some(key));
-        let mut groups = defs::all(Scope::Group)
-            .filter(|def| synonyms::group_default(def.name).as_deref() == Some(key));
-        topics.any(|def| is_read(Scope::Topic, def.name))
-            || groups.any(|def| is_read(Scope::Group, def.name))
-    };
-
-    let scopes = [
-        Scope::Topic,
-        Scope::Broker,
-        Scope::Group,
-        Scope::ClientMetrics,
-    ];
-    let others = defs::DYNAMIC_ONLY.iter().chain(defs::OTTLA);
-    let unread: Vec<_> = scopes
-        .into_iter()
-        .flat_map(|scope| defs::all(scope).map(move |def| (scope, def)))
-        .chain(others.map(|def| (Scope::Broker, def)))
-        .filter(|(_, def)| def.support == Support::Used)
-        .map(|(scope, def)| (scope, def.name))
-        .filter(|&(scope, name)| !is_read(scope, name))
-        .filter(|&(scope, name)| scope != Scope::Broker || !is_inherited(name))
-        .collect();
-
-    assert!(
-        unread.is_empty(),
-        "documented as supported, but never read: {unread:?}"
-    );
 }

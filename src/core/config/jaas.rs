@@ -26,7 +26,7 @@ pub(super) enum LoginModule {
     Scram,
     OAuthBearer,
     Kerberos,
-    /// The password login to ZooKeeper. It is not in `MODULES`, because no listener can use it.
+    /// The password login to ZooKeeper. No listener can use it.
     Digest,
 }
 
@@ -40,42 +40,33 @@ impl LoginModule {
         }
     }
 
-    /// Returns the module with this class, if it is one of the [`MODULES`].
+    /// Returns the module with this class, if it is one of the [`SASL_MODULES`].
     fn from_class(class: &str) -> Option<Self> {
-        MODULES
-            .iter()
-            .find(|(name, _)| *name == class)
-            .map(|(_, module)| *module)
+        SASL_MODULES
+            .into_iter()
+            .find(|module| module.class() == class)
     }
 
     pub fn class(self) -> &'static str {
-        match MODULES.iter().find(|(_, module)| *module == self) {
-            Some((class, _)) => class,
-            None => DIGEST_MODULE,
+        match self {
+            Self::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
+            Self::Scram => "org.apache.kafka.common.security.scram.ScramLoginModule",
+            Self::OAuthBearer => {
+                "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"
+            }
+            Self::Kerberos => "com.sun.security.auth.module.Krb5LoginModule",
+            Self::Digest => "org.apache.zookeeper.server.auth.DigestLoginModule",
         }
     }
 }
 
-/// The modules of the SASL mechanisms, with their classes.
-const MODULES: [(&str, LoginModule); 4] = [
-    (
-        "org.apache.kafka.common.security.plain.PlainLoginModule",
-        LoginModule::Plain,
-    ),
-    (
-        "org.apache.kafka.common.security.scram.ScramLoginModule",
-        LoginModule::Scram,
-    ),
-    (
-        "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
-        LoginModule::OAuthBearer,
-    ),
-    (
-        "com.sun.security.auth.module.Krb5LoginModule",
-        LoginModule::Kerberos,
-    ),
+/// The modules that a listener can use.
+const SASL_MODULES: [LoginModule; 4] = [
+    LoginModule::Plain,
+    LoginModule::Scram,
+    LoginModule::OAuthBearer,
+    LoginModule::Kerberos,
 ];
-const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
 
 /// The control flags of JAAS. The flag of a module is validated, but has no effect.
 const FLAGS: &[&str] = &["required", "requisite", "sufficient", "optional"];
@@ -156,11 +147,14 @@ fn expand<'a>(text: &'a str, properties: &BTreeMap<String, String>) -> Result<St
         };
 
         expanded.push_str(before);
-        match name {
-            _ if is_literal => expanded.extend(["${", name, "}}"]),
+        if is_literal {
+            expanded.extend(["${", name, "}}"]);
+        } else if name == "/" {
             // `${/}` is short for the file separator.
-            "/" => expanded.push('/'),
-            _ => expanded.push_str(properties.get(name).ok_or(name)?),
+            expanded.push('/');
+        } else {
+            let value = properties.get(name).ok_or(name)?;
+            expanded.push_str(value);
         }
         rest = after;
     }
@@ -193,7 +187,7 @@ pub(super) enum JaasError {
 }
 
 fn supported_classes() -> String {
-    MODULES.map(|(class, _)| class).join(", ")
+    SASL_MODULES.map(LoginModule::class).join(", ")
 }
 
 /// Parses one login module.
@@ -257,7 +251,7 @@ impl Sections {
             // Skip unsupported modules. The file can contain modules for other services.
             if let Some(module) = LoginModule::from_class(&class) {
                 modules.push((module, options));
-            } else if class == DIGEST_MODULE {
+            } else if class == LoginModule::Digest.class() {
                 modules.push((LoginModule::Digest, options));
             }
         }
@@ -377,16 +371,15 @@ impl<'a> Tokens<'a> {
                 }
             };
 
-            // An unquoted `password=two words` makes `words` look like the name of an option. The
-            // error therefore quotes only names that are known, and gives advice in place of the
-            // others.
-            let is_known = key.starts_with("user") || key == "password";
-            let shown = if is_known {
-                key.as_str()
+            // In an unquoted `password=two words`, the second word looks like the name of an
+            // option. The error must not reveal it, so it quotes only well-known names.
+            let is_well_known = key.starts_with("user") || key == "password";
+            let error_context = if is_well_known {
+                format!("after option {key}")
             } else {
-                "names; quote values with spaces"
+                "after option names; quote values with spaces".to_owned()
             };
-            self.sign('=', &format!("after option {shown}"))?;
+            self.sign('=', &error_context)?;
 
             let value = self.word(&format!(
                 "a value of {key} (in quotes unless it begins with a letter)"

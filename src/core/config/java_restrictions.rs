@@ -7,6 +7,10 @@
 //! A family is a set of properties with a common prefix, such as `jdk.tls.`. Every property of a
 //! family counts as a restriction, unless Ottla is known to satisfy its value. A property that a
 //! later Java release adds is therefore refused, not ignored.
+//!
+//! Java has two kinds of properties. System properties are set with `-Dname=value`. Security
+//! properties are set in the security file, which `-Djava.security.properties` names. Every entry
+//! of that file counts as a restriction, unless it is known to be harmless or satisfied.
 
 use std::path::Path;
 
@@ -38,7 +42,7 @@ const TLS_FAMILIES: [&str; 4] = ["jdk.certpath.", "jdk.disabled.", "jdk.tls.", "
 
 /// Prefixes of the properties that Java 17 and 25 read only with `Security.getProperty`. Their `-D`
 /// form has no effect.
-const ONLY_IN_FILE: [&str; 12] = [
+const ONLY_IN_SECURITY_FILE: [&str; 12] = [
     "jdk.certpath.disabledAlgorithms",
     "jdk.disabled.namedCurves",
     "jdk.sasl.disabledMechanisms",
@@ -63,7 +67,7 @@ const REVOCATION: [&str; 2] = [
 const SECURITY_FILE: &str = "java.security.properties";
 
 /// Prefixes of the security properties that do not concern clients.
-const HARMLESS_IN_FILE: [&str; 4] = [
+const HARMLESS_IN_SECURITY_FILE: [&str; 4] = [
     "keystore.",
     "networkaddress.",
     "securerandom.",
@@ -126,8 +130,9 @@ fn protocols(config: &BrokerConfig) -> impl Iterator<Item = SecurityProtocol> {
 
 /// Returns why Ottla cannot run with a system property.
 fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
-    // Of several definitions, only the last one applies.
-    if config.java.property(name) != Some(value) {
+    // If a property is defined several times, only its last value applies.
+    let is_effective_value = config.java.property(name) == Some(value);
+    if !is_effective_value {
         return None;
     }
 
@@ -135,19 +140,31 @@ fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<St
         SECURITY_FILE => security_file_problem(config, value),
         ALLOWED_MODULES => module_problem(config, value, ModuleList::Allowed),
         // The list of allowed modules takes precedence if both are set.
-        DISALLOWED_MODULES if config.java.property(ALLOWED_MODULES).is_none() => {
-            module_problem(config, value, ModuleList::Disallowed)
-        }
-        _ if REVOCATION.contains(&name) && !value.eq_ignore_ascii_case("false") => {
-            revocation_problem(config)
-        }
-        // Java ignores these as `-D` options, so they restrict nothing in Apache Kafka either.
-        _ if starts_with_any(name, &ONLY_IN_FILE) => None,
-        _ if starts_with_any(name, &FAMILIES) && !is_satisfied(config, name, value) => {
-            Some(NOT_APPLIED.to_owned())
-        }
-        _ => None,
+        DISALLOWED_MODULES if config.java.property(ALLOWED_MODULES).is_some() => None,
+        DISALLOWED_MODULES => module_problem(config, value, ModuleList::Disallowed),
+        _ => restriction_problem(config, name, value),
     }
+}
+
+/// Rejects a system property that enables revocation checks or belongs to a family, unless Ottla is
+/// at least as strict.
+fn restriction_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
+    let enables_revocation = REVOCATION.contains(&name) && !value.eq_ignore_ascii_case("false");
+    if enables_revocation {
+        return revocation_problem(config);
+    }
+
+    // Java ignores these as `-D` options, so they restrict nothing in Apache Kafka either.
+    if starts_with_any(name, &ONLY_IN_SECURITY_FILE) {
+        return None;
+    }
+
+    let is_restriction = starts_with_any(name, &FAMILIES);
+    if is_restriction && !is_satisfied(config, name, value) {
+        return Some(NOT_APPLIED.to_owned());
+    }
+
+    None
 }
 
 /// Returns whether Ottla already refuses every client that this property would exclude in Java.
@@ -156,10 +173,6 @@ fn is_satisfied(config: &BrokerConfig, name: &str, value: &str) -> bool {
     if !has_tls && starts_with_any(name, &TLS_FAMILIES) {
         return true;
     }
-
-    let is_at_least = |least: u32| value.parse().is_ok_and(|number: u32| number >= least);
-    let versions = split_list(value);
-    let has_version = |version: &str| versions.iter().any(|other| other == version);
 
     match name {
         // These concern features that rustls lacks, only relax a rule, or do not affect who can
@@ -175,17 +188,32 @@ fn is_satisfied(config: &BrokerConfig, name: &str, value: &str) -> bool {
         "crypto.policy" => value == "unlimited",
         // These two values install no security manager.
         "java.security.manager" => matches!(value, "allow" | "disallow"),
-        "jdk.tls.client.protocols" => has_version("TLSv1.2"),
-        "jdk.tls.server.protocols" => {
-            let excludes_tls12 = !has_version("TLSv1.2") && tls::offers(config, TlsVersion::Tls12);
-            let excludes_tls13 = !has_version("TLSv1.3") && tls::offers(config, TlsVersion::Tls13);
-            !excludes_tls12 && !excludes_tls13
-        }
+        // A list with TLS 1.2 admits the oldest version that Ottla's own connections can use.
+        "jdk.tls.client.protocols" => list_contains(value, "TLSv1.2"),
+        "jdk.tls.server.protocols" => !offers_unlisted_version(config, value),
         // A limit at or above Java's default adds no restriction.
-        "jdk.tls.maxCertificateChainLength" => is_at_least(10),
-        "jdk.tls.maxHandshakeMessageSize" => is_at_least(32_768),
+        "jdk.tls.maxCertificateChainLength" => is_at_least(value, 10),
+        "jdk.tls.maxHandshakeMessageSize" => is_at_least(value, 32_768),
         _ => false,
     }
+}
+
+/// Returns whether a listener enables a TLS version that is missing from the list.
+fn offers_unlisted_version(config: &BrokerConfig, list: &str) -> bool {
+    [
+        ("TLSv1.2", TlsVersion::Tls12),
+        ("TLSv1.3", TlsVersion::Tls13),
+    ]
+    .into_iter()
+    .any(|(name, version)| !list_contains(list, name) && tls::offers(config, version))
+}
+
+fn list_contains(list: &str, item: &str) -> bool {
+    split_list(list).iter().any(|listed| listed == item)
+}
+
+fn is_at_least(value: &str, minimum: u32) -> bool {
+    value.parse().is_ok_and(|number: u32| number >= minimum)
 }
 
 /// Rejects revocation checks unless Ottla has revocation lists. With the lists, the option can
@@ -219,7 +247,7 @@ fn security_file_problem(config: &BrokerConfig, location: &str) -> Option<String
     };
 
     let entry = entries.iter().find(|entry| {
-        let is_harmless = starts_with_any(&entry.key, &HARMLESS_IN_FILE);
+        let is_harmless = starts_with_any(&entry.key, &HARMLESS_IN_SECURITY_FILE);
         !is_harmless && !is_satisfied(config, &entry.key, &entry.value)
     })?;
     Some(format!(

@@ -186,7 +186,7 @@ impl BrokerConfig {
 
         let credentials = match mechanism {
             SaslMechanism::OAuthBearer => {
-                Credentials::Token(client_tokens::own_tokens(self, listener)?)
+                Credentials::Token(client_tokens::settings(self, listener)?)
             }
             SaslMechanism::Gssapi => Credentials::Ticket(client_settings(self, listener)?),
             _ => self.password(listener, mechanism)?,

@@ -8,7 +8,9 @@
 //!   setting, whose name a warning would quote.
 //! - A URL can contain a password or a signature.
 //!
-//! This module therefore searches the text of the message for the names of secret settings.
+//! This module therefore searches the text of the message for the names of secret settings. A
+//! properties file can separate a name from its value by `=`, by `:` or by white space, so the
+//! search covers all three forms. The message is cut off at the first value that it finds.
 
 use crate::balancer;
 use crate::defs::{self, Scope};
@@ -18,7 +20,7 @@ const HIDDEN: &str = "[hidden]";
 
 /// Suffixes of the names of secret settings and JAAS options, in lower case. In a message, the text
 /// after such a suffix and `=` is hidden.
-const SECRET_NAMES: [&str; 8] = [
+const SECRET_SUFFIXES: [&str; 8] = [
     "password",
     "secret",
     "token",
@@ -29,10 +31,10 @@ const SECRET_NAMES: [&str; 8] = [
     "credentials.json",
 ];
 
-/// Suffixes after which a colon or white space also starts a secret, because a properties file
-/// allows both in place of `=`. `SECRET_NAMES` is too general for this purpose: it would also match
-/// sentences and file names, as in `server.key: not found`.
-const SECRET_SETTINGS: [&str; 12] = [
+/// Suffixes after which a colon or white space also starts a secret. `SECRET_SUFFIXES` is too
+/// general for these separators: it would also match sentences and file names, as in
+/// `server.key: not found`.
+const UNAMBIGUOUS_SUFFIXES: [&str; 12] = [
     ".password",
     ".secret",
     ".token",
@@ -75,84 +77,80 @@ pub fn without_secrets(message: &str) -> String {
 
 /// Returns the part of a message before the first value that may be a secret.
 fn before_first_secret(message: &str) -> Option<&str> {
+    for start in secret_starts(message) {
+        let Some((before, value)) = message.split_at_checked(start) else {
+            continue;
+        };
+
+        let is_placeholder = PLACEHOLDERS.iter().any(|prefix| value.starts_with(prefix));
+        if !is_placeholder {
+            return Some(before);
+        }
+    }
+
+    None
+}
+
+/// Returns the positions at which a secret may start, in ascending order.
+fn secret_starts(message: &str) -> Vec<usize> {
     // Mask `STORE_KEY`, so that it is not taken for a secret. Neither step changes the length, so
     // positions in `lower_case` also apply to `message`.
     let lower_case = message
         .to_ascii_lowercase()
         .replace(STORE_KEY, &"-".repeat(STORE_KEY.len()));
 
-    let mut starts = value_starts(&lower_case, &SECRET_NAMES, '=');
-    starts.extend(value_starts(&lower_case, &SECRET_SETTINGS, ':'));
+    let mut starts = value_starts(&lower_case, &SECRET_SUFFIXES, '=');
+    starts.extend(value_starts(&lower_case, &UNAMBIGUOUS_SUFFIXES, ':'));
     starts.extend(value_starts_after_space(&lower_case));
     for (position, text) in lower_case.match_indices(QUOTED_JSON) {
         starts.push(position + text.len());
     }
 
-    let is_example = |value: &str| PLACEHOLDERS.iter().any(|start| value.starts_with(start));
+    starts.sort_unstable();
     starts
-        .into_iter()
-        .filter_map(|start| message.split_at_checked(start))
-        .filter(|(_, value)| !is_example(value))
-        .map(|(before, _)| before)
-        .min_by_key(|before| before.len())
-}
-
-/// Returns whether the name of a setting suggests a secret. Plugins define settings whose types are
-/// unknown.
-pub fn is_secret_name(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    SECRET_NAMES.iter().any(|name| key.ends_with(name))
-}
-
-/// Returns the value of a dynamic broker setting, or a placeholder. As in DescribeConfigs, an
-/// unknown setting counts as a secret.
-pub fn shown_broker_value(key: &str, value: &str) -> String {
-    // Ottla's replica balancer has no definitions for its keys, but they never hold secrets.
-    if balancer::is_key(key) {
-        return value.to_owned();
-    }
-
-    match defs::find(Scope::Broker, listener_base(key).unwrap_or(key)) {
-        Some(def) if !def.is_sensitive() => without_secrets(value),
-        _ => HIDDEN.to_owned(),
-    }
 }
 
 /// Returns the position after each `separator` that follows one of the names. White space may come
 /// between them.
 fn value_starts(text: &str, names: &[&str], separator: char) -> Vec<usize> {
-    let follows_name = |position: &usize| {
-        let before = text.get(..*position).unwrap_or_default().trim_end();
-        names.iter().any(|name| before.ends_with(name))
-    };
+    let mut starts = Vec::new();
+    for (position, _) in text.match_indices(separator) {
+        let (before, _) = text.split_at(position);
+        if ends_with_any(before.trim_end(), names) {
+            starts.push(position + separator.len_utf8());
+        }
+    }
 
-    text.match_indices(separator)
-        .map(|(position, _)| position)
-        .filter(follows_name)
-        .map(|position| position + separator.len_utf8())
-        .collect()
+    starts
 }
 
 /// Returns the start of each value that only white space separates from its name, which a
 /// properties file allows.
 fn value_starts_after_space(text: &str) -> Vec<usize> {
-    let value_start = |(position, _): (usize, &str)| {
-        let (before, after) = text.split_at_checked(position)?;
-        let follows_name = SECRET_SETTINGS.iter().any(|name| before.ends_with(name));
-        if !follows_name {
-            return None;
+    let mut starts = Vec::new();
+    for (position, _) in text.match_indices([' ', '\t', '\x0c']) {
+        let (before, after) = text.split_at(position);
+        if !ends_with_any(before, &UNAMBIGUOUS_SUFFIXES) {
+            continue;
         }
+        let Some(next_word) = after.split_whitespace().next() else {
+            continue;
+        };
 
-        let value = after.trim_start();
-        let word = value.split_whitespace().next()?;
-        // In `name = value`, `value_starts` finds the value. A sentence about the setting has none.
-        let is_value = !word.starts_with(['=', ':']) && !SENTENCE_WORDS.contains(&word);
-        is_value.then_some(text.len() - value.len())
-    };
+        // `value_starts` covers the form `name = value`.
+        let has_separator = next_word.starts_with(['=', ':']);
+        let is_sentence = SENTENCE_WORDS.contains(&next_word);
+        if !has_separator && !is_sentence {
+            let value = after.trim_start();
+            starts.push(text.len() - value.len());
+        }
+    }
 
-    text.match_indices([' ', '\t', '\x0c'])
-        .filter_map(value_start)
-        .collect()
+    starts
+}
+
+fn ends_with_any(text: &str, suffixes: &[&str]) -> bool {
+    suffixes.iter().any(|suffix| text.ends_with(suffix))
 }
 
 /// Hides the user information and the query if the word is a URL.
@@ -171,6 +169,26 @@ fn without_credentials(word: &str) -> String {
     match rest.split_once('?') {
         Some((path, _)) => format!("{scheme}://{path}?{HIDDEN}"),
         None => format!("{scheme}://{rest}"),
+    }
+}
+
+/// Returns whether the name of a setting suggests a secret. Plugins define settings whose types are
+/// unknown.
+pub fn is_secret_name(key: &str) -> bool {
+    ends_with_any(&key.to_ascii_lowercase(), &SECRET_SUFFIXES)
+}
+
+/// Returns the value of a dynamic broker setting, or a placeholder. As in DescribeConfigs, an
+/// unknown setting counts as a secret.
+pub fn shown_broker_value(key: &str, value: &str) -> String {
+    // Ottla's replica balancer has no definitions for its keys, but they never hold secrets.
+    if balancer::is_key(key) {
+        return value.to_owned();
+    }
+
+    match defs::find(Scope::Broker, listener_base(key).unwrap_or(key)) {
+        Some(def) if !def.is_sensitive() => without_secrets(value),
+        _ => HIDDEN.to_owned(),
     }
 }
 

@@ -371,7 +371,7 @@ fn the_server_protocols_of_the_jvm_must_include_those_of_each_listener() {
     assert_refused(&[general, own], &option, "jdk.tls.server.protocols");
 
     let dynamic = EffectiveConfig::new(node, [], [(general.0, "TLSv1.2")]);
-    assert!(dynamic.of_logins().is_err());
+    assert!(dynamic.validated_start_config().is_err());
 }
 
 #[test]
@@ -435,7 +435,7 @@ fn dynamic_values_without_a_prefix_apply_to_broker_listeners_at_the_start() {
         "PLAINTEXT:PLAINTEXT,SAFE:SASL_SSL,MUTUAL:SSL,CONTROLLER:SASL_SSL",
     )];
     let config = with_dynamic(&map, &[("sasl.enabled.mechanisms", "SCRAM-SHA-512")]);
-    let started = config.of_logins().unwrap();
+    let started = config.validated_start_config().unwrap();
     let mechanism = |name| {
         started
             .sasl(started.listeners.by_name(name).unwrap())
@@ -451,7 +451,11 @@ fn dynamic_values_without_a_prefix_apply_to_broker_listeners_at_the_start() {
         ("principal.builder.class", "my.Class"),
         ("ssl.cipher.suites", "TLS_RSA_WITH_AES_128_CBC_SHA"),
     ] {
-        assert!(with_dynamic(&[], &[unsupported]).of_logins().is_err());
+        assert!(
+            with_dynamic(&[], &[unsupported])
+                .validated_start_config()
+                .is_err()
+        );
     }
 }
 
@@ -473,7 +477,7 @@ fn options_of_the_jvm_also_restrict_dynamic_values() {
     ] {
         let node = load(&file, &[("KAFKA_OPTS", option)]).unwrap();
         let refusal = EffectiveConfig::new(node, [], [dynamic])
-            .of_logins()
+            .validated_start_config()
             .unwrap_err();
         assert!(refusal.key.starts_with("KAFKA_OPTS: -D"), "{refusal}");
     }
@@ -488,7 +492,7 @@ fn an_unusable_dynamic_inter_broker_mechanism_is_ignored() {
     ];
     let config = with_dynamic(&file, &[(KEY, "PLAIN"), ("ssl.client.auth", "required")]);
 
-    let started = config.of_logins().unwrap();
+    let started = config.validated_start_config().unwrap();
     assert_eq!(started.raw_value(KEY), Some("SCRAM-SHA-256"));
     assert_eq!(started.raw_value("ssl.client.auth"), Some("required"));
     assert_eq!(config.ignored_inter_broker_mechanism().unwrap().key, KEY);
@@ -509,8 +513,14 @@ fn a_dynamic_principal_builder_is_refused_only_if_a_listener_uses_it() {
         ("listener.name.safe.principal.builder.class", DEFAULT),
         ("listener.name.mutual.principal.builder.class", DEFAULT),
     ];
-    with_dynamic(&file, &dynamic).of_logins().unwrap();
-    assert!(with_dynamic(&file[..2], &dynamic).of_logins().is_err());
+    with_dynamic(&file, &dynamic)
+        .validated_start_config()
+        .unwrap();
+    assert!(
+        with_dynamic(&file[..2], &dynamic)
+            .validated_start_config()
+            .is_err()
+    );
 }
 
 #[test]

@@ -82,15 +82,18 @@ fn reports(key: &str, entry: &OriginalValue, originals: &Originals) -> Vec<Repor
         return Vec::new();
     }
 
-    let Some(warning) = balancer_warning(key, value) else {
-        return support_report(key, entry, originals).into_iter().collect();
-    };
+    let mut reports = Vec::new();
+    if let Some(warning) = balancer_warning(key, value) {
+        reports.push(Report::Warning(format!("{location}: {warning}")));
 
-    let mut reports = vec![Report::Warning(format!("{location}: {warning}"))];
-    // A list of metrics reporters can also need the warning about reporters in general.
-    if REPORTERS.contains(&key) {
-        reports.extend(support_report(key, entry, originals));
+        // This warning replaces the general report, except for a list of metrics reporters. Such a
+        // list can also need the advice on how to serve metrics.
+        if !REPORTERS.contains(&key) {
+            return reports;
+        }
     }
+
+    reports.extend(support_report(key, entry, originals));
     reports
 }
 
@@ -206,21 +209,23 @@ fn is_default(def: &ConfigDef, text: &str) -> bool {
 /// providers, of the two plugins for tiered storage, and of the authorizer. They are not reported
 /// as unknown.
 pub(super) fn is_undefined_but_read(key: &str, originals: &Originals) -> bool {
-    let without_prefix = |prefix_key: Key<String>, default: &str| {
-        let prefix = originals.get(prefix_key.name());
-        key.strip_prefix(prefix.map_or(default, |entry| entry.value.trim()))
-    };
-    let metadata_manager_key = without_prefix(
-        keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX,
-        "rlmm.config.",
-    );
-    let storage_manager_key =
-        without_prefix(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX, "rsm.config.");
+    let metadata_prefix = plugin_prefix(keys::REMOTE_LOG_METADATA_MANAGER_IMPL_PREFIX, originals);
+    let storage_prefix = plugin_prefix(keys::REMOTE_LOG_STORAGE_MANAGER_IMPL_PREFIX, originals);
 
     key.starts_with("config.providers.")
-        || metadata_manager_key.is_some()
-        || storage_manager_key.is_some_and(tiered::is_plugin_key)
+        || key.starts_with(metadata_prefix)
+        || key
+            .strip_prefix(storage_prefix)
+            .is_some_and(tiered::is_plugin_key)
         || matches!(key, "super.users" | "allow.everyone.if.no.acl.found")
+}
+
+/// Returns the configured or the default prefix of the settings of a plugin, such as `rsm.config.`.
+fn plugin_prefix(prefix_key: Key<String>, originals: &Originals) -> &str {
+    match originals.get(prefix_key.name()) {
+        Some(entry) => entry.value.trim(),
+        None => prefix_key.def.default.value().unwrap_or_default(),
+    }
 }
 
 #[cfg(test)]

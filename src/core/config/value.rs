@@ -56,7 +56,7 @@ pub fn parse_value(def: &ConfigDef, text: &str) -> Result<Value, ConfigError> {
 const fn removes_duplicates(valid: Valid) -> bool {
     matches!(
         valid,
-        Valid::Distinct | Valid::DistinctSome | Valid::ListOf(_) | Valid::SomeOf(_)
+        Valid::Distinct | Valid::NonEmptyDistinct | Valid::ListOf(_) | Valid::NonEmptyListOf(_)
     )
 }
 
@@ -193,14 +193,16 @@ fn check_list(def: &ConfigDef, items: &[String]) -> Result<(), ConfigError> {
     let name = def.name;
 
     match def.valid {
-        Valid::DistinctSome if items.is_empty() => {
+        Valid::NonEmptyDistinct if items.is_empty() => {
             Err(empty_list_error(name, "any non-empty value"))
         }
-        Valid::SomeOf(allowed) if items.is_empty() => {
+        Valid::NonEmptyListOf(allowed) if items.is_empty() => {
             Err(empty_list_error(name, &format!("[{}]", allowed.join(", "))))
         }
-        Valid::Distinct | Valid::DistinctSome => check_items(name, items, None),
-        Valid::ListOf(allowed) | Valid::SomeOf(allowed) => check_items(name, items, Some(allowed)),
+        Valid::Distinct | Valid::NonEmptyDistinct => check_items(name, items, None),
+        Valid::ListOf(allowed) | Valid::NonEmptyListOf(allowed) => {
+            check_items(name, items, Some(allowed))
+        }
         Valid::ThrottledReplicas => check_throttled_replicas(name, items),
         Valid::Voters => compound_values::check_voters(name, items),
         Valid::HostPorts => compound_values::check_host_ports(name, items),

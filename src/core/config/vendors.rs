@@ -1,5 +1,6 @@
-//! Settings of other distributions of Apache Kafka that hold data or enforce a rule. Ottla refuses
-//! them, and ignores their other settings.
+//! Vendor settings: settings that only other distributions of Apache Kafka have.
+//!
+//! Ottla ignores most vendor settings, but refuses those that hold data or enforce a rule.
 //!
 //! Ignoring such a setting would lose records, as with a vendor's tiered storage, or accept
 //! requests that the vendor's broker rejects, as with schema validation.
@@ -20,8 +21,8 @@ const ENFORCES_RULE: &str = "Ottla would not enforce its rule. Keep this distrib
 #[derive(Clone, Copy)]
 enum Active {
     IfTrue,
-    /// All values except the empty one, and those that end with one of these texts. The texts are
-    /// values that restrict nothing, such as the name of a class that does nothing.
+    /// Any non-empty value, unless it ends with one of these suffixes. A suffix identifies a value
+    /// without an effect, such as the name of a class that does nothing.
     Unless(&'static [&'static str]),
 }
 
@@ -31,7 +32,10 @@ impl Active {
     fn matches(self, value: &str) -> bool {
         match self {
             Self::IfTrue => value.eq_ignore_ascii_case("true"),
-            Self::Unless(ends) => !value.is_empty() && !ends.iter().any(|end| value.ends_with(end)),
+            Self::Unless(suffixes) => {
+                let has_no_effect = suffixes.iter().any(|suffix| value.ends_with(suffix));
+                !value.is_empty() && !has_no_effect
+            }
         }
     }
 }
@@ -111,19 +115,26 @@ pub fn is_key(key: &str) -> bool {
     rules_of(key).next().is_some()
 }
 
-/// Returns the rules that match a key. A key of Apache Kafka, of a plugin or of Ottla has none.
+/// Returns the rules that match a key.
 fn rules_of(key: &str) -> impl Iterator<Item = &'static Rule> {
-    let is_known = defs::find(Scope::Broker, key).is_some()
-        || defs::find(Scope::Topic, key).is_some()
-        || key.starts_with("ottla.")
-        || PLUGIN_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+    let candidates: &'static [Rule] = if is_known_key(key) { &[] } else { RULES };
 
     // The name of a listener is not a word of the setting.
     let base = super::synonyms::listener_base(key).unwrap_or(key);
-    let words = format!(".{base}.");
-    RULES
+
+    // With a dot at both ends, only whole words match, including the first and the last one.
+    let dotted_key = format!(".{base}.");
+    candidates
         .iter()
-        .filter(move |rule| !is_known && words.contains(&format!(".{}.", rule.words)))
+        .filter(move |rule| dotted_key.contains(&format!(".{}.", rule.words)))
+}
+
+/// Returns whether the key belongs to Apache Kafka, to a plugin or to Ottla.
+fn is_known_key(key: &str) -> bool {
+    defs::find(Scope::Broker, key).is_some()
+        || defs::find(Scope::Topic, key).is_some()
+        || key.starts_with("ottla.")
+        || PLUGIN_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 #[cfg(test)]

@@ -101,27 +101,39 @@ fn parse_servers(list: &str) -> Vec<Address> {
 /// Translates the TLS settings (KIP-515), or else the system properties of ZooKeeper's client.
 fn set_tls(client: &mut ClientConfig, broker: &ClientConfig) {
     let java = &broker.java;
-    for store in ["key", "trust"] {
-        for part in ["location", "password", "type"] {
-            let key = format!("ssl.{store}store.{part}");
-            let property = java.property(&format!("zookeeper.ssl.{store}Store.{part}"));
-            let Some(value) = broker.get(&format!("zookeeper.{key}")).or(property) else {
-                continue;
-            };
-
-            client.set(&key, value);
-            // Without a type, ZooKeeper's client uses the extension.
-            if part == "location" && value.trim().ends_with(".pem") {
-                client.set(&format!("ssl.{store}store.type"), "PEM");
-            }
-        }
-    }
+    set_store(client, broker, "keystore", "keyStore");
+    set_store(client, broker, "truststore", "trustStore");
 
     if let Some(algorithm) = broker.get("zookeeper.ssl.endpoint.identification.algorithm") {
         client.set("ssl.endpoint.identification.algorithm", algorithm);
     } else if java.property("zookeeper.ssl.hostnameVerification") == Some("false") {
         // An empty algorithm disables the verification.
         client.set("ssl.endpoint.identification.algorithm", "");
+    }
+}
+
+/// Translates the settings of the key store or the trust store. Kafka's settings spell its name as
+/// `store`, and ZooKeeper's system properties as `property_store`.
+fn set_store(client: &mut ClientConfig, broker: &ClientConfig, store: &str, property_store: &str) {
+    let configured = |part: &str| {
+        let setting = broker.get(&format!("zookeeper.ssl.{store}.{part}"));
+        let property_name = format!("zookeeper.ssl.{property_store}.{part}");
+        setting.or(broker.java.property(&property_name))
+    };
+
+    if let Some(location) = configured("location") {
+        client.set(&format!("ssl.{store}.location"), location);
+        // ZooKeeper's client derives the type from the extension. An explicit type replaces this
+        // default below.
+        if location.trim().ends_with(".pem") {
+            client.set(&format!("ssl.{store}.type"), "PEM");
+        }
+    }
+    if let Some(password) = configured("password") {
+        client.set(&format!("ssl.{store}.password"), password);
+    }
+    if let Some(store_type) = configured("type") {
+        client.set(&format!("ssl.{store}.type"), store_type);
     }
 }
 
@@ -138,11 +150,11 @@ fn login_module(java: &JavaOptions) -> Result<Option<&(LoginModule, Options)>, S
 }
 
 fn set_kerberos_login(client: &mut ClientConfig, options: &Options, java: &JavaOptions) {
-    // The service name is that of ZooKeeper, not the one in the login module.
-    let options: String = options
-        .with_prefix("")
+    // The service name is that of ZooKeeper, so the one in the login module is left out.
+    let all_options = options.with_prefix("");
+    let options: String = all_options
+        .filter(|(name, _)| *name != "serviceName")
         .map(|(name, value)| format!(" {name}={value:?}"))
-        .filter(|option| !option.starts_with(" serviceName="))
         .collect();
     let jaas_config = format!("com.sun.security.auth.module.Krb5LoginModule required{options};");
     let service_name = java
@@ -153,7 +165,8 @@ fn set_kerberos_login(client: &mut ClientConfig, options: &Options, java: &JavaO
     client.set("sasl.kerberos.service.name", service_name);
 }
 
-/// PLAIN only carries the credentials, which the connection to ZooKeeper uses with DIGEST-MD5.
+/// Stores the user name and the password as a PLAIN login. The connection to ZooKeeper takes only
+/// the credentials from it, and authenticates with DIGEST-MD5.
 fn set_password_login(client: &mut ClientConfig, options: &Options) {
     client.set("sasl.mechanism", "PLAIN");
     for name in ["username", "password"] {

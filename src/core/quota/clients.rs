@@ -6,6 +6,9 @@
 //! An *entity* is the user, the client id, or the pair of both, for which a quota is measured. A
 //! *meter* holds the recent usage of one entity. Rates are measured over Kafka's sample *windows*
 //! (`quota.window.num` and `quota.window.size.seconds`).
+//!
+//! [`ClientQuotas`] has one `Quota` for each quota type, with its limits and its meters. The meter
+//! is a `ClientRate` for bytes and request time, and a `TokenBucket` for partition changes.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -172,10 +175,10 @@ impl ClientQuotas {
             }
         }
 
-        // The throttle time of an entity that was not throttled is NaN.
         usages.sort_unstable_by(|(_, a), (_, b)| {
-            let throttled_first = a.throttle_ms.is_nan().cmp(&b.throttle_ms.is_nan());
-            throttled_first.then(b.per_second.total_cmp(&a.per_second))
+            let throttled_first = b.was_throttled().cmp(&a.was_throttled());
+            let highest_rate_first = b.per_second.total_cmp(&a.per_second);
+            throttled_first.then(highest_rate_first)
         });
         usages.into_iter().take(REPORTED_ENTITIES_MAX).collect()
     }
@@ -224,7 +227,12 @@ impl ClientQuotas {
     /// Like [`Self::change_partitions`], for clients that do not support THROTTLING_QUOTA_EXCEEDED.
     /// Always records the changes, and returns for how many milliseconds the client must be
     /// throttled.
-    pub fn changed_partitions(&self, client: Client<'_>, partitions: usize, now_ms: i64) -> i64 {
+    pub fn record_partition_changes(
+        &self,
+        client: Client<'_>,
+        partitions: usize,
+        now_ms: i64,
+    ) -> i64 {
         let quota = &self.partition_changes;
 
         let wait_ms = quota.with_meter(client, now_ms, |bucket, applicable| {
@@ -242,6 +250,12 @@ pub struct QuotaUsage {
     pub per_second: f64,
     /// Average throttle time of the throttled requests; NaN if there were none.
     pub throttle_ms: f64,
+}
+
+impl QuotaUsage {
+    fn was_throttled(&self) -> bool {
+        !self.throttle_ms.is_nan()
+    }
 }
 
 /// Returns the windows for throttle times: two of 30 seconds, the defaults of Kafka's metrics. The
@@ -273,8 +287,8 @@ impl ClientRate {
 
     fn usage(&mut self, windows: Windows, now_ms: i64) -> QuotaUsage {
         let per_second = self.rate.per_second(windows, now_ms);
-        let throttle_ms = self.throttle_ms.per_second(throttle_windows(), now_ms);
-        let throttled_requests = self
+        let throttle_time_rate = self.throttle_ms.per_second(throttle_windows(), now_ms);
+        let throttled_request_rate = self
             .throttled_requests
             .per_second(throttle_windows(), now_ms);
 
@@ -282,7 +296,7 @@ impl ClientRate {
             per_second,
             // The quotient of the two rates is the time per request, or NaN (0 / 0) without any
             // request.
-            throttle_ms: throttle_ms / throttled_requests,
+            throttle_ms: throttle_time_rate / throttled_request_rate,
         }
     }
 }
@@ -445,7 +459,7 @@ mod tests {
         assert_eq!(quotas.change_partitions(ALICE, 1, 0), Err(2000));
         assert_eq!(quotas.change_partitions(ALICE, 1, 2000), Ok(()));
 
-        assert_eq!(quotas.changed_partitions(BOB, 20, 0), 2000);
-        assert_eq!(quotas.changed_partitions(BOB, 5, 0), 3000);
+        assert_eq!(quotas.record_partition_changes(BOB, 20, 0), 2000);
+        assert_eq!(quotas.record_partition_changes(BOB, 5, 0), 3000);
     }
 }

@@ -44,9 +44,9 @@ impl Windows {
     }
 }
 
-/// One sample window, with the sum of its values.
+/// The sum of the values that were recorded in one window.
 #[derive(Clone, Copy, Debug)]
-struct Window {
+struct Sample {
     began_ms: i64,
     /// Time of the last value in this window.
     last_ms: i64,
@@ -57,7 +57,7 @@ struct Window {
 #[derive(Debug, Default)]
 pub struct WindowedRate {
     /// Oldest first.
-    windows: VecDeque<Window>,
+    samples: VecDeque<Sample>,
 }
 
 impl WindowedRate {
@@ -65,12 +65,12 @@ impl WindowedRate {
     pub fn record(&mut self, windows: Windows, amount: f64, now_ms: i64) {
         self.expire_old(windows, now_ms);
 
-        match self.windows.back_mut() {
-            Some(window) if now_ms - window.began_ms < windows.length_ms => {
-                window.amount += amount;
-                window.last_ms = now_ms.max(window.last_ms);
+        match self.samples.back_mut() {
+            Some(sample) if now_ms - sample.began_ms < windows.length_ms => {
+                sample.amount += amount;
+                sample.last_ms = now_ms.max(sample.last_ms);
             }
-            _ => self.windows.push_back(Window {
+            _ => self.samples.push_back(Sample {
                 began_ms: now_ms,
                 last_ms: now_ms,
                 amount,
@@ -84,8 +84,8 @@ impl WindowedRate {
 
         // `sum` would return -0.0 if there is no window.
         let mut amount = 0.0;
-        for window in &self.windows {
-            amount += window.amount;
+        for sample in &self.samples {
+            amount += sample.amount;
         }
 
         let measured_s = self.measured_ms(windows, now_ms) as f64 / 1000.0;
@@ -108,7 +108,7 @@ impl WindowedRate {
 
     /// Returns the time by which the recorded amount is divided. It is never 0.
     fn measured_ms(&self, windows: Windows, now_ms: i64) -> i64 {
-        let elapsed_ms = match self.windows.front() {
+        let elapsed_ms = match self.samples.front() {
             Some(oldest) => (now_ms - oldest.began_ms).max(0),
             None => 0,
         };
@@ -124,22 +124,22 @@ impl WindowedRate {
         // Detects windows that are in the future because the clock was set back. Otherwise they
         // would not expire until the clock has caught up. A step back of up to one window is
         // tolerated.
-        let is_in_future = |window: &Window| window.last_ms > now_ms + windows.length_ms;
-        if self.windows.back().is_some_and(is_in_future) {
-            self.windows.clear();
+        let is_in_future = |sample: &Sample| sample.last_ms > now_ms + windows.length_ms;
+        if self.samples.back().is_some_and(is_in_future) {
+            self.samples.clear();
         }
 
-        let is_old = |window: &Window| now_ms - window.last_ms >= windows.span_ms();
-        while self.windows.front().is_some_and(is_old) {
-            self.windows.pop_front();
+        let is_old = |sample: &Sample| now_ms - sample.last_ms >= windows.span_ms();
+        while self.samples.front().is_some_and(is_old) {
+            self.samples.pop_front();
         }
     }
 }
 
 impl Meter for WindowedRate {
     fn is_idle(&self, windows: Windows, now_ms: i64) -> bool {
-        let last = self.windows.back();
-        last.is_none_or(|window| now_ms - window.last_ms >= windows.span_ms())
+        let last = self.samples.back();
+        last.is_none_or(|sample| now_ms - sample.last_ms >= windows.span_ms())
     }
 }
 
@@ -147,7 +147,7 @@ impl Meter for WindowedRate {
 mod tests {
     use super::*;
 
-    const KAFKAS: Windows = Windows {
+    const DEFAULT_WINDOWS: Windows = Windows {
         count: 11,
         length_ms: 1000,
     };
@@ -155,16 +155,17 @@ mod tests {
     #[test]
     fn bursts_up_to_all_windows_are_permitted() {
         let mut rate = WindowedRate::default();
-        rate.record(KAFKAS, 10_000.0, 0);
-        assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 0), 0);
+        rate.record(DEFAULT_WINDOWS, 10_000.0, 0);
+        assert_eq!(rate.wait_ms(DEFAULT_WINDOWS, 1000.0, 0), 0);
 
-        rate.record(KAFKAS, 5000.0, 0);
-        assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 0), 5000);
+        rate.record(DEFAULT_WINDOWS, 5000.0, 0);
+        assert_eq!(rate.wait_ms(DEFAULT_WINDOWS, 1000.0, 0), 5000);
 
-        // After this time, the client is within the limit again.
-        assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 5000), 5000);
-        assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 10_999), 4001);
-        assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 11_000), 0);
+        // The amount is averaged over 10 to 11 seconds, so it exceeds the limit until its window
+        // expires.
+        assert_eq!(rate.wait_ms(DEFAULT_WINDOWS, 1000.0, 5000), 5000);
+        assert_eq!(rate.wait_ms(DEFAULT_WINDOWS, 1000.0, 10_999), 4001);
+        assert_eq!(rate.wait_ms(DEFAULT_WINDOWS, 1000.0, 11_000), 0);
     }
 
     #[test]
@@ -187,26 +188,26 @@ mod tests {
     #[test]
     fn reverted_amounts_are_not_counted() {
         let mut rate = WindowedRate::default();
-        rate.record(KAFKAS, 50_000.0, 0);
-        rate.record(KAFKAS, -50_000.0, 10);
-        assert_eq!(rate.wait_ms(KAFKAS, 1.0, 10), 0);
+        rate.record(DEFAULT_WINDOWS, 50_000.0, 0);
+        rate.record(DEFAULT_WINDOWS, -50_000.0, 10);
+        assert_eq!(rate.wait_ms(DEFAULT_WINDOWS, 1.0, 10), 0);
     }
 
     #[test]
-    fn a_clock_that_is_set_back_frees_everybody() {
+    fn a_clock_that_is_set_back_discards_the_samples() {
         let mut rate = WindowedRate::default();
-        rate.record(KAFKAS, 50_000.0, 3_600_000);
-        assert!(rate.wait_ms(KAFKAS, 1000.0, 3_600_000) > 0);
-        assert_eq!(rate.wait_ms(KAFKAS, 1000.0, 0), 0);
+        rate.record(DEFAULT_WINDOWS, 50_000.0, 3_600_000);
+        assert!(rate.wait_ms(DEFAULT_WINDOWS, 1000.0, 3_600_000) > 0);
+        assert_eq!(rate.wait_ms(DEFAULT_WINDOWS, 1000.0, 0), 0);
     }
 
     #[test]
-    fn an_extreme_limit_is_a_long_wait_and_no_fault() {
+    fn a_limit_of_zero_gives_the_maximum_wait() {
         let mut rate = WindowedRate::default();
         rate.record(Windows::new(1, 1), 1.0, 0);
         assert_eq!(rate.wait_ms(Windows::new(1, 1), 0.0, 0), i64::MAX);
 
-        assert!(WindowedRate::default().is_idle(KAFKAS, 0));
+        assert!(WindowedRate::default().is_idle(DEFAULT_WINDOWS, 0));
         assert!(!rate.is_idle(Windows::new(1, 1), 999) && rate.is_idle(Windows::new(1, 1), 1000));
     }
 }

@@ -187,20 +187,21 @@ impl Table {
             row.add_group(group, now_ms);
         }
 
+        // Writes and reads have separate rows for a topic, which count towards the same limits.
         for (rows, topics) in [
             (&mut row.writes, counts.writes),
             (&mut row.reads, counts.reads),
         ] {
             for mut topic_counts in topics {
                 let mut topic = topic_counts.topic.take();
-                let needs_row = topic.is_some() && !rows.contains_key(&topic);
-                if needs_row {
-                    if self.row_counts.has_room(&principal) {
-                        self.row_counts.add(&principal, 1);
-                    } else {
-                        topic = None;
-                        self.overflowed_ms = Some(now_ms);
-                    }
+
+                let is_new_topic = topic.is_some() && !rows.contains_key(&topic);
+                if is_new_topic && self.row_counts.has_room(&principal) {
+                    self.row_counts.add(&principal, 1);
+                } else if is_new_topic {
+                    // The counts go to the row without a topic, which is exempt from the limits.
+                    topic = None;
+                    self.overflowed_ms = Some(now_ms);
                 }
 
                 let topic_row = rows.entry(topic).or_insert_with(|| TopicRow::new(now_ms));
@@ -444,7 +445,7 @@ impl TopicRow {
 
         self.refetches.add(counts.farthest, counts.lag_max, now_ms);
         for (error, count) in counts.errors {
-            self.add_error(error, count, now_ms);
+            self.add_failure(error, count, now_ms);
         }
 
         self.bytes.add(counts.bytes, now_ms);
@@ -454,26 +455,35 @@ impl TopicRow {
 
     /// Counts a failure as a retry or as an error. A failure that clients retry becomes an error
     /// once the retries have kept failing for a minute.
-    fn add_error(&mut self, error: &'static str, count: u64, now_ms: i64) {
-        let is_retriable = RETRIED.contains(&error);
+    fn add_failure(&mut self, error: &'static str, count: u64, now_ms: i64) {
+        if !RETRIED.contains(&error) {
+            self.count_error(error, count, now_ms);
+            return;
+        }
 
         // A recent success in this topic normally shows that the retries work. That is not true for
         // `REJECTED_WRITES`: one partition may reject every write while the others succeed.
-        let may_persist =
-            REJECTED_WRITES.contains(&error) || now_ms - self.succeeded_ms > RETRY_GAP_MAX_MS;
-        let failing_ms = if is_retriable && may_persist {
-            let failing_since_ms = self.extend_failing_period(now_ms);
-            now_ms - failing_since_ms
-        } else {
-            0
-        };
-
-        if is_retriable && failing_ms < MINUTE_MS {
-            *self.retries.entry(error).or_default() += count;
-        } else {
-            *self.counts.errors.entry(error).or_default() += count;
-            self.last_error_ms = Some(now_ms);
+        let has_recent_success = now_ms - self.succeeded_ms <= RETRY_GAP_MAX_MS;
+        if has_recent_success && !REJECTED_WRITES.contains(&error) {
+            self.count_retry(error, count);
+            return;
         }
+
+        let failing_since_ms = self.extend_failing_period(now_ms);
+        if now_ms - failing_since_ms < MINUTE_MS {
+            self.count_retry(error, count);
+        } else {
+            self.count_error(error, count, now_ms);
+        }
+    }
+
+    fn count_retry(&mut self, error: &'static str, count: u64) {
+        *self.retries.entry(error).or_default() += count;
+    }
+
+    fn count_error(&mut self, error: &'static str, count: u64, now_ms: i64) {
+        *self.counts.errors.entry(error).or_default() += count;
+        self.last_error_ms = Some(now_ms);
     }
 
     /// Extends the period of failing retries to `now_ms`, or starts a new one after a gap. Returns
@@ -588,9 +598,12 @@ impl Rate {
     fn per_second(self, first_seen_ms: i64, now_ms: i64) -> f64 {
         let rate = self.at(now_ms);
 
-        // The first collection of a minute contains the amounts of the interval before it.
         let previous_minute_ms = (rate.minute - 1) * MINUTE_MS;
-        let since_ms = first_seen_ms.max(previous_minute_ms) - SAMPLE_INTERVAL_MS;
+        let first_collection_ms = first_seen_ms.max(previous_minute_ms);
+
+        // A collection contains the traffic of the interval before it, so the amounts reach back
+        // one interval further than the first collection.
+        let since_ms = first_collection_ms - SAMPLE_INTERVAL_MS;
         let elapsed_ms = (now_ms - since_ms).max(SAMPLE_INTERVAL_MS);
 
         (rate.current + rate.previous) as f64 * 1000.0 / elapsed_ms as f64

@@ -33,6 +33,8 @@ use super::obstacles::{self, Obstacle};
 use super::{Destination, Planner, Scope};
 use crate::{BrokerState, Cause, Reason};
 
+/// The deviation at the edge of a band. Deviations are measured in bands, so it is 1.
+const BAND_EDGE: f64 = 1.0;
 /// A broker that has been outside its band continues to this fraction of it, so that it does not
 /// leave the band again with the next fluctuation.
 const AIM: f64 = 0.8;
@@ -86,17 +88,32 @@ struct Transfer {
 
 /// The imbalance of a node, which the search minimizes.
 ///
-/// Each field is a sum of squares of the part of a deviation that exceeds [`AIM`] times a limit.
-/// The square makes one large deviation worse than several small deviations.
+/// Only the part of a deviation beyond a threshold counts. That part is squared, so that one large
+/// deviation is worse than several small ones. With a threshold of 0.8 bands, a deviation of 2.8
+/// bands has an excess of 4.
 #[derive(Clone, Copy, Default)]
 struct Excess {
-    /// Covers all goals. The limit is the band or the largest partition, whichever is more, because
-    /// a smaller deviation may be unavoidable. A transfer never raises `avoidable` in order to
-    /// lower `primary`.
+    /// The sum over all goals. The threshold is [`AIM`] times the band or the largest partition,
+    /// whichever is more, because a smaller deviation may be unavoidable.
     avoidable: f64,
-    /// Covers only the primary goal, and the limit is always the band. In the other goals, this
-    /// precision is not worth the additional copies.
+    /// The excess in the primary goal alone, where the threshold is always [`AIM`]. In the other
+    /// goals, this precision is not worth the additional copies.
     primary: f64,
+}
+
+/// The amounts by which a transfer lowers the two fields of an [`Excess`]. They are negative if the
+/// transfer raises them.
+#[derive(Clone, Copy)]
+struct Gain {
+    avoidable: f64,
+    primary: f64,
+}
+
+/// A node with which another node could exchange a replica.
+struct Partner {
+    node: usize,
+    /// The partner with the lowest rank fits best.
+    rank: f64,
 }
 
 /// The kind of transfers that a search makes.
@@ -212,7 +229,7 @@ impl Planner<'_> {
     fn is_uneven(&self, goals: &Range<usize>) -> bool {
         self.model
             .active()
-            .any(|node| self.distance(node, goals) > 1.0)
+            .any(|node| self.distance(node, goals) > BAND_EDGE)
     }
 
     /// Returns whether a node that should receive replicas is far below its share.
@@ -298,7 +315,10 @@ impl Planner<'_> {
                 continue;
             };
 
-            self.apply(search, transfer);
+            match search.kind {
+                TransferKind::Copy => self.commit_copy(search, transfer),
+                TransferKind::Election => self.commit_election(transfer),
+            }
             transfer_count += 1;
             for changed in [transfer.from, transfer.to] {
                 progress[changed].update(self.distance(changed, &goals));
@@ -350,7 +370,7 @@ impl Planner<'_> {
 
     /// Returns the size up to which a node is filled. Only nodes below their band have a limit.
     fn size_max(&self, node: usize) -> f64 {
-        if self.deviation(node, SIZE) < -1.0 {
+        if self.deviation(node, SIZE) < -BAND_EDGE {
             self.shares.by_node[node][SIZE] + AIM * self.shares.bands[node][SIZE]
         } else {
             f64::MAX
@@ -366,9 +386,8 @@ impl Planner<'_> {
 
         let mut largest: f64 = 0.0;
         for goal in goals.clone() {
-            let is_primary = goal == goals.start;
-            let permitted = if is_primary {
-                1.0
+            let permitted = if goal == primary_goal(goals) {
+                BAND_EDGE
             } else {
                 self.unavoidable_deviation(node, goal)
             };
@@ -385,8 +404,8 @@ impl Planner<'_> {
     fn unavoidable_deviation(&self, node: usize, goal: usize) -> f64 {
         match goal {
             // Each partition adds exactly 1 to a count, so no partition is too large.
-            REPLICAS | LEADERS => 1.0,
-            _ => (self.shares.largest[goal] / self.shares.bands[node][goal]).max(1.0),
+            REPLICAS | LEADERS => BAND_EDGE,
+            _ => (self.shares.largest[goal] / self.shares.bands[node][goal]).max(BAND_EDGE),
         }
     }
 
@@ -484,8 +503,8 @@ impl Planner<'_> {
         let mut transfers = Vec::with_capacity(2 * effort.partners * effort.samples);
 
         for side in [Side::Source, Side::Destination] {
-            for (_, partner) in self.best_partners(search, node, side, effort.partners) {
-                let (from, to) = side.source_and_destination(node, partner);
+            for partner in self.best_partners(search, node, side, effort.partners) {
+                let (from, to) = side.source_and_destination(node, partner.node);
                 let parts = search.sample(from, effort.samples);
                 transfers.extend(parts.iter().map(|&part| Transfer { part, from, to }));
             }
@@ -494,55 +513,58 @@ impl Planner<'_> {
         transfers
     }
 
-    /// Returns the `count` best partners for `node`, as unordered pairs of a rank and a node.
-    ///
-    /// The best partners deviate the most in the opposite direction of `node`, and have the lowest
-    /// ranks. The result is empty if `node` gains nothing from being on this `side` of a copy.
+    /// Returns the `count` nodes that deviate the most in the opposite direction of `node`, in no
+    /// particular order. The result is empty if `node` gains nothing from this `side` of a copy.
     fn best_partners(
         &self,
         search: &Search,
         node: usize,
         side: Side,
         count: usize,
-    ) -> Vec<(f64, usize)> {
-        let sign = match side {
-            Side::Source => 1.0,
-            Side::Destination => -1.0,
-        };
-
+    ) -> Vec<Partner> {
         // A goal weighs as much as a source has to lose in it, or a destination has to gain.
         let weights: Vector =
-            std::array::from_fn(|goal| (sign * self.deviation(node, goal) - AIM).max(0.0));
+            std::array::from_fn(|goal| (side.need(self.deviation(node, goal)) - AIM).max(0.0));
         if weights[REPLICA_GOALS].iter().all(|weight| *weight == 0.0) {
             return Vec::new();
         }
 
-        let mut ranked = Vec::new();
-        for partner in 0..self.model.nodes.len() {
-            let (from, to) = side.source_and_destination(node, partner);
-            if from == to || !search.is_destination[to] || search.candidates[from].is_empty() {
-                continue;
-            }
-            // The racks are fixed if an even spread determines how many replicas of each partition
-            // a rack has.
-            let changes_rack = self.model.nodes[from].rack != self.model.nodes[to].rack;
-            if changes_rack && self.shares.are_racks_fixed {
+        let mut partners = Vec::new();
+        for other in 0..self.model.nodes.len() {
+            let (from, to) = side.source_and_destination(node, other);
+            if !self.may_copy_between(search, from, to) {
                 continue;
             }
 
+            // The less the other node needs the same side of a copy, the better it fits.
             let deviation: f64 = REPLICA_GOALS
-                .map(|goal| weights[goal] * self.deviation(partner, goal))
+                .map(|goal| weights[goal] * self.deviation(other, goal))
                 .sum();
-            ranked.push((sign * deviation, partner));
+            partners.push(Partner {
+                node: other,
+                rank: side.need(deviation),
+            });
         }
 
-        if ranked.len() > count {
-            ranked.select_nth_unstable_by(count, |(rank_a, a), (rank_b, b)| {
-                rank_a.total_cmp(rank_b).then(a.cmp(b))
+        if partners.len() > count {
+            partners.select_nth_unstable_by(count, |a, b| {
+                a.rank.total_cmp(&b.rank).then(a.node.cmp(&b.node))
             });
-            ranked.truncate(count);
+            partners.truncate(count);
         }
-        ranked
+        partners
+    }
+
+    /// Returns whether it is worth sampling copies from one node to another.
+    fn may_copy_between(&self, search: &Search, from: usize, to: usize) -> bool {
+        if from == to || !search.is_destination[to] || search.candidates[from].is_empty() {
+            return false;
+        }
+
+        // The racks are fixed if an even spread determines how many replicas of each partition a
+        // rack has.
+        let stays_in_rack = self.model.nodes[from].rack == self.model.nodes[to].rack;
+        stays_in_rack || !self.shares.are_racks_fixed
     }
 
     /// Samples changes of the preferred leader from or to a node.
@@ -586,55 +608,52 @@ impl Planner<'_> {
     /// Returns whether a transfer reduces the excess of both nodes together, and that of `node`
     /// itself.
     fn is_improvement(&self, transfer: Transfer, node: usize, goals: &Range<usize>) -> bool {
-        let vector = self.model.parts[transfer.part].vector();
-        let source = self.gain(transfer.from, Side::Source, goals, &vector);
-        let destination = self.gain(transfer.to, Side::Destination, goals, &vector);
+        let added_load = self.model.parts[transfer.part].vector();
+        let removed_load = added_load.map(|figure| -figure);
+        let source = self.gain(transfer.from, goals, &removed_load);
+        let destination = self.gain(transfer.to, goals, &added_load);
+
         let node_gain = if node == transfer.from {
             source
         } else {
             destination
         };
-        let total_gain = Excess {
+        let total_gain = Gain {
             avoidable: source.avoidable + destination.avoidable,
             primary: source.primary + destination.primary,
         };
 
-        // The avoidable excess has priority. A gain in the primary goal alone counts only if the
-        // avoidable excess does not rise.
+        // The avoidable excess has priority. If it falls, any gain of `node` is enough.
         if total_gain.avoidable > GAIN_MIN {
-            node_gain.avoidable > 0.0 || node_gain.primary > 0.0
-        } else {
-            total_gain.avoidable >= 0.0 && total_gain.primary > GAIN_MIN && node_gain.primary > 0.0
+            return node_gain.avoidable > 0.0 || node_gain.primary > 0.0;
         }
+
+        // Otherwise the primary goal must improve, without raising the avoidable excess.
+        let improves_primary_goal = total_gain.primary > GAIN_MIN && node_gain.primary > 0.0;
+        improves_primary_goal && total_gain.avoidable >= 0.0
     }
 
-    /// Returns by how much the excess of a node falls if it gives up or receives a partition with
-    /// the load `vector`.
-    fn gain(&self, node: usize, side: Side, goals: &Range<usize>, vector: &Vector) -> Excess {
-        let sign = match side {
-            Side::Source => -1.0,
-            Side::Destination => 1.0,
-        };
-        let before = self.excess(node, goals, vector, 0.0);
-        let after = self.excess(node, goals, vector, sign);
+    /// Returns by how much the excess of a node falls if `load_change` is added to its load.
+    fn gain(&self, node: usize, goals: &Range<usize>, load_change: &Vector) -> Gain {
+        let before = self.excess_after(node, goals, &Vector::default());
+        let after = self.excess_after(node, goals, load_change);
 
-        Excess {
+        Gain {
             avoidable: before.avoidable - after.avoidable,
             primary: before.primary - after.primary,
         }
     }
 
-    /// Returns the excess of a node with the load `vector` added (`sign` is 1), subtracted (-1), or
-    /// ignored (0).
-    fn excess(&self, node: usize, goals: &Range<usize>, vector: &Vector, sign: f64) -> Excess {
+    /// Returns the excess that a node would have with `load_change` added to its load.
+    fn excess_after(&self, node: usize, goals: &Range<usize>, load_change: &Vector) -> Excess {
         let mut excess = Excess::default();
 
         for goal in goals.clone() {
-            let distance = self.deviation_after(node, goal, sign * vector[goal]).abs();
-            let squared_beyond = |limit: f64| (distance - limit).max(0.0).powi(2);
+            let deviation = self.deviation_after(node, goal, load_change[goal]).abs();
+            let squared_beyond = |threshold: f64| (deviation - threshold).max(0.0).powi(2);
 
             excess.avoidable += squared_beyond(AIM * self.unavoidable_deviation(node, goal));
-            if goal == goals.start {
+            if goal == primary_goal(goals) {
                 excess.primary = squared_beyond(AIM);
             }
         }
@@ -642,24 +661,15 @@ impl Planner<'_> {
         excess
     }
 
-    /// Commits a transfer to the model.
-    fn apply(&mut self, search: &mut Search, transfer: Transfer) {
+    /// Replaces the replica on the source by one on the destination.
+    fn commit_copy(&mut self, search: &mut Search, transfer: Transfer) {
         let Transfer { part, from, to } = transfer;
 
-        // For an election, both nodes are replicas and swap their positions. For a copy, only
-        // `from` is a replica, and `to` replaces it.
         let mut replicas = self.model.parts[part].replicas.clone();
         for node in &mut replicas {
             if *node == from {
                 *node = to;
-            } else if *node == to {
-                *node = from;
             }
-        }
-
-        if search.kind == TransferKind::Election {
-            self.commit(part, Cause::Leaders, replicas, &[]);
-            return;
         }
 
         // The new replica does not become a candidate, so no byte is copied twice.
@@ -672,6 +682,27 @@ impl Planner<'_> {
         let copy = Destination { node: to, dir };
         self.commit(part, Cause::Load, replicas, &[copy]);
     }
+
+    /// Swaps the positions of the previous and the new preferred leader among the replicas.
+    fn commit_election(&mut self, transfer: Transfer) {
+        let Transfer { part, from, to } = transfer;
+
+        let mut replicas = self.model.parts[part].replicas.clone();
+        for node in &mut replicas {
+            if *node == from {
+                *node = to;
+            } else if *node == to {
+                *node = from;
+            }
+        }
+
+        self.commit(part, Cause::Leaders, replicas, &[]);
+    }
+}
+
+/// Returns the primary goal of a search, which is the first of its goals.
+fn primary_goal(goals: &Range<usize>) -> usize {
+    goals.start
 }
 
 /// Returns the node with the largest distance, among those that are above their target and not
@@ -694,7 +725,7 @@ impl TransferKind {
 
 impl Progress {
     fn new(distance: f64) -> Self {
-        let target = if distance > 1.0 { AIM } else { 1.0 };
+        let target = if distance > BAND_EDGE { AIM } else { BAND_EDGE };
         Self { distance, target }
     }
 
@@ -706,7 +737,7 @@ impl Progress {
     }
 
     fn is_outside_band(&self) -> bool {
-        self.distance > 1.0
+        self.distance > BAND_EDGE
     }
 
     fn needs_transfers(&self) -> bool {
@@ -715,6 +746,15 @@ impl Progress {
 }
 
 impl Side {
+    /// Returns how much a node with this deviation needs to be on this side: the surplus for a
+    /// source, and the shortfall for a destination.
+    fn need(self, deviation: f64) -> f64 {
+        match self {
+            Self::Source => deviation,
+            Self::Destination => -deviation,
+        }
+    }
+
     /// Returns the ends of a transfer that has `node` on this side.
     fn source_and_destination(self, node: usize, partner: usize) -> (usize, usize) {
         match self {

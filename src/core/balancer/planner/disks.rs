@@ -12,7 +12,7 @@
 
 use std::cell::OnceCell;
 
-use super::model::Dir;
+use super::model::{Dir, Model};
 use super::replacement::Urgency;
 use super::{Destination, Planner, Scope, SheddingDir, obstacles};
 use crate::Cause;
@@ -27,9 +27,15 @@ struct PartLog {
     size_bytes: u64,
 }
 
-/// The logs that are not empty, by node and directory. Most rounds do not need it, so it is built
-/// on first use.
-type LogIndex = Vec<Vec<Vec<PartLog>>>;
+/// The logs that are not empty, by node and directory. Most rounds do not need them, so they are
+/// collected on first use.
+#[derive(Default)]
+struct LogsByDir {
+    by_node: OnceCell<Vec<NodeLogs>>,
+}
+
+/// The logs in each directory of one node.
+type NodeLogs = Vec<Vec<PartLog>>;
 
 /// The fullest and the emptiest directory of a node.
 struct UnevenDirs {
@@ -47,11 +53,12 @@ impl Planner<'_> {
             self.model.nodes[shedding.node].dirs[shedding.dir].is_shedding = true;
         }
 
-        let index = OnceCell::new();
+        let logs_by_dir = LogsByDir::default();
         for shedding in &scope.shedding {
             self.count_topic_replicas();
-            let index = index.get_or_init(|| self.index_logs());
-            let logs = index[shedding.node][shedding.dir].clone();
+            let logs = logs_by_dir
+                .get(&self.model, shedding.node, shedding.dir)
+                .to_vec();
             self.shed_logs(shedding, logs);
 
             // Missing `shed_to` is harmless. The operator has to act only if the directory stays
@@ -106,9 +113,7 @@ impl Planner<'_> {
         let used_bytes = shedding.used_bytes.saturating_sub(dir.outgoing_bytes);
         let log_bytes = dir.log_bytes.saturating_sub(dir.outgoing_bytes);
 
-        // `bytes_above` counts to one byte below the limit. Here, exactly the limit is good enough.
-        dir.bytes_above(percent, used_bytes, log_bytes)
-            .saturating_sub(1)
+        dir.bytes_above(percent, used_bytes, log_bytes).unwrap_or(0)
     }
 
     /// Plans the move of a replica to another directory or broker. Returns whether that was
@@ -143,7 +148,7 @@ impl Planner<'_> {
     /// Moves replicas from the fullest to the emptiest directory of each broker, until both are
     /// within the tolerance.
     pub(super) fn balance_dirs(&mut self, scope: &Scope) {
-        let index = OnceCell::new();
+        let logs_by_dir = LogsByDir::default();
 
         for node in 0..self.model.nodes.len() {
             let broker = &self.model.nodes[node];
@@ -153,8 +158,7 @@ impl Planner<'_> {
             }
 
             while let Some(uneven) = self.uneven_dirs(node) {
-                let index = index.get_or_init(|| self.index_logs());
-                let logs = &index[node][uneven.fullest];
+                let logs = logs_by_dir.get(&self.model, node, uneven.fullest);
                 let Some(log) = self.log_to_even_out(scope, node, &uneven, logs) else {
                     break;
                 };
@@ -199,20 +203,11 @@ impl Planner<'_> {
     /// tolerance.
     fn uneven_dirs(&self, node: usize) -> Option<UnevenDirs> {
         let dirs = &self.model.nodes[node].dirs;
-        let planned_bytes = |dir: &Dir| {
-            (dir.log_bytes + dir.incoming_bytes).saturating_sub(dir.outgoing_bytes) as f64
-        };
-        let usage = |index: &usize| planned_bytes(&dirs[*index]) / dirs[*index].total_bytes as f64;
-        let by_usage = |a: &usize, b: &usize| usage(a).total_cmp(&usage(b));
-
-        let usable = (0..dirs.len())
-            .filter(|index| dirs[*index].takes_replicas && dirs[*index].total_bytes > 0);
-        let fullest = usable.clone().max_by(by_usage)?;
-        let emptiest = usable.min_by(by_usage)?;
-
-        // `even_usage` is the fraction to which both directories would be filled if they were even.
+        let (fullest, emptiest) = fullest_and_emptiest(dirs)?;
         let source = &dirs[fullest];
         let destination = &dirs[emptiest];
+
+        // `even_usage` is the fraction to which both directories would be filled if they were even.
         let capacity_bytes = source.total_bytes as f64 + destination.total_bytes as f64;
         let even_usage = (planned_bytes(source) + planned_bytes(destination)) / capacity_bytes;
         let surplus_bytes = planned_bytes(source) - even_usage * source.total_bytes as f64;
@@ -221,36 +216,62 @@ impl Planner<'_> {
         // The lower limit keeps almost empty directories from exchanging replicas.
         let tolerance = self.model.cluster.settings.tolerance_percent as f64 / 100.0;
         let smaller_bytes = source.total_bytes.min(destination.total_bytes) as f64;
-        let band_bytes = (tolerance * even_usage * smaller_bytes).max(NEGLIGIBLE_BYTES);
+        let tolerated_bytes = (tolerance * even_usage * smaller_bytes).max(NEGLIGIBLE_BYTES);
 
-        (surplus_bytes > band_bytes).then_some(UnevenDirs {
+        (surplus_bytes > tolerated_bytes).then_some(UnevenDirs {
             fullest,
             emptiest,
             surplus_bytes: surplus_bytes as u64,
         })
     }
+}
 
-    fn index_logs(&self) -> LogIndex {
-        let nodes = &self.model.nodes;
-        let mut index: LogIndex = nodes
-            .iter()
-            .map(|node| vec![Vec::new(); node.dirs.len()])
-            .collect();
+/// Returns the indexes of the directories with the highest and the lowest planned usage, among
+/// those that take replicas and have a known size.
+fn fullest_and_emptiest(dirs: &[Dir]) -> Option<(usize, usize)> {
+    let usage = |index: &usize| planned_bytes(&dirs[*index]) / dirs[*index].total_bytes as f64;
+    let by_usage = |a: &usize, b: &usize| usage(a).total_cmp(&usage(b));
 
-        for (position, part) in self.model.parts.iter().enumerate() {
-            for &node in &part.replicas {
-                if let Some(log) = part.log(nodes[node].id)
-                    && log.size_bytes > 0
-                    && let Some(logs) = index[node].get_mut(log.dir)
-                {
-                    logs.push(PartLog {
-                        part: position,
-                        size_bytes: log.size_bytes,
-                    });
-                }
+    let usable =
+        (0..dirs.len()).filter(|index| dirs[*index].takes_replicas && dirs[*index].total_bytes > 0);
+    let fullest = usable.clone().max_by(by_usage)?;
+    let emptiest = usable.min_by(by_usage)?;
+    Some((fullest, emptiest))
+}
+
+/// Returns the size of the logs in a directory after the running and the planned moves.
+fn planned_bytes(dir: &Dir) -> f64 {
+    (dir.log_bytes + dir.incoming_bytes).saturating_sub(dir.outgoing_bytes) as f64
+}
+
+impl LogsByDir {
+    /// Returns the logs that a directory had at the time of the first call.
+    fn get(&self, model: &Model<'_>, node: usize, dir: usize) -> &[PartLog] {
+        let by_node = self.by_node.get_or_init(|| collect_logs(model));
+        &by_node[node][dir]
+    }
+}
+
+fn collect_logs(model: &Model<'_>) -> Vec<NodeLogs> {
+    let mut by_node: Vec<NodeLogs> = model
+        .nodes
+        .iter()
+        .map(|node| vec![Vec::new(); node.dirs.len()])
+        .collect();
+
+    for (index, part) in model.parts.iter().enumerate() {
+        for &node in &part.replicas {
+            if let Some(log) = part.log(model.nodes[node].id)
+                && log.size_bytes > 0
+                && let Some(logs) = by_node[node].get_mut(log.dir)
+            {
+                logs.push(PartLog {
+                    part: index,
+                    size_bytes: log.size_bytes,
+                });
             }
         }
-
-        index
     }
+
+    by_node
 }

@@ -45,6 +45,14 @@ pub(crate) const LEADER_GOALS: Range<usize> = CLIENT..LEADERS + 1;
 /// Time for which a log directory must be able to take the writes of its partitions.
 const GROWTH_HORIZON_S: u64 = 3600;
 
+/// A directory is exempt from the limits on its usage while its logs are smaller than its free
+/// space divided by this number. On a developer's machine, for example, other files may fill 95 %
+/// of the disk while the logs are tiny.
+const EXEMPTION_DIVISOR: u64 = 10;
+/// A directory starts to shed replicas only if its logs have reached its free space divided by this
+/// number. That is twice the exemption, so that filling and shedding do not alternate.
+const SHEDDING_DIVISOR: u64 = 5;
+
 /// Indexes in [`Model::nodes`].
 pub(crate) type Nodes = SmallVec<[usize; 3]>;
 
@@ -115,11 +123,17 @@ pub(crate) struct Part<'a> {
     pub traffic: Traffic,
 }
 
+/// Whether the load of a partition is added to its brokers or subtracted from them.
+#[derive(Clone, Copy)]
+enum LoadChange {
+    Add,
+    Subtract,
+}
+
 impl<'a> Model<'a> {
     /// `estimate` returns the traffic of partitions for which the leader reports none.
     pub fn new(cluster: &'a Cluster, estimate: impl Fn(TopicIdPartition) -> Traffic) -> Self {
-        let (nodes, rack_count) = nodes(cluster);
-        let ids: Vec<i32> = nodes.iter().map(|node| node.id).collect();
+        let (nodes, rack_count) = empty_nodes(cluster);
         let partition_count = cluster
             .topics
             .iter()
@@ -134,31 +148,39 @@ impl<'a> Model<'a> {
 
         for (topic_index, topic) in cluster.topics.iter().enumerate() {
             for current in &topic.partitions {
-                let mut part = Part {
+                let id = TopicIdPartition {
+                    topic_id: topic.id,
+                    partition: current.index,
+                };
+                model.add_part(Part {
                     topic,
                     topic_index,
                     current,
                     replicas: Nodes::new(),
                     size_bytes: current.size_bytes(),
-                    traffic: Traffic::default(),
-                };
-                part.traffic = current.traffic.unwrap_or_else(|| estimate(part.id()));
-
-                for replica in &current.replicas {
-                    // `ids` includes the broker of every replica, so this is its position.
-                    let node = ids.partition_point(|id| *id < replica.broker);
-                    model.nodes[node].add_current(&part, replica);
-                    if !replica.is_removing {
-                        part.replicas.push(node);
-                    }
-                }
-
-                model.parts.push(part);
-                model.account(model.parts.len() - 1, 1.0);
+                    traffic: current.traffic.unwrap_or_else(|| estimate(id)),
+                });
             }
         }
 
         model
+    }
+
+    /// Adds an observed partition to the model and to its brokers, and fills in [`Part::replicas`].
+    fn add_part(&mut self, mut part: Part<'a>) {
+        let current = part.current;
+        for replica in &current.replicas {
+            // The broker of every replica has a node, so this is its position.
+            let index = self.nodes.partition_point(|node| node.id < replica.broker);
+            self.nodes[index].add_current(&part, replica);
+            if !replica.is_removing {
+                part.replicas.push(index);
+            }
+        }
+
+        let part_index = self.parts.len();
+        self.parts.push(part);
+        self.update_load(part_index, LoadChange::Add);
     }
 
     pub fn node(&self, id: i32) -> Option<&Node<'a>> {
@@ -197,14 +219,14 @@ impl<'a> Model<'a> {
 
     /// Replaces the replicas of a partition, and moves its load with them.
     pub fn set_replicas(&mut self, part: usize, replicas: Nodes) {
-        self.account(part, -1.0);
+        self.update_load(part, LoadChange::Subtract);
         self.parts[part].replicas = replicas;
-        self.account(part, 1.0);
+        self.update_load(part, LoadChange::Add);
     }
 
-    /// Adds a partition to the load of its brokers (`sign` is 1), or subtracts it (-1). The first
-    /// replica on an unfenced broker counts as the leader.
-    fn account(&mut self, part: usize, sign: f64) {
+    /// Adds a partition to the load of its brokers, or subtracts it. The first replica on an
+    /// unfenced broker counts as the leader.
+    fn update_load(&mut self, part: usize, change: LoadChange) {
         let part = &self.parts[part];
         let vector = part.vector();
 
@@ -216,23 +238,22 @@ impl<'a> Model<'a> {
         for (position, node) in part.replicas.iter().enumerate() {
             let is_leader = leader == Some(position);
             let goals = if is_leader { ALL_GOALS } else { REPLICA_GOALS };
+            let load = &mut self.nodes[*node].load;
             for goal in goals {
-                self.nodes[*node].load[goal] += sign * vector[goal];
+                match change {
+                    LoadChange::Add => load[goal] += vector[goal],
+                    LoadChange::Subtract => load[goal] -= vector[goal],
+                }
             }
         }
     }
 }
 
 /// Returns the nodes of a cluster, still without their load, and the number of racks.
-fn nodes(cluster: &Cluster) -> (Vec<Node<'_>>, usize) {
-    let mut ids: Vec<i32> = cluster.brokers.keys().copied().collect();
-    let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
-    for replica in partitions.flat_map(|partition| &partition.replicas) {
-        if let Err(position) = ids.binary_search(&replica.broker) {
-            ids.insert(position, replica.broker);
-        }
-    }
+fn empty_nodes(cluster: &Cluster) -> (Vec<Node<'_>>, usize) {
+    let ids = broker_ids(cluster);
 
+    // A rack is identified by its position among the sorted rack names.
     let racks: BTreeSet<_> = cluster
         .brokers
         .values()
@@ -257,6 +278,19 @@ fn nodes(cluster: &Cluster) -> (Vec<Node<'_>>, usize) {
     }
 
     (nodes, rack_count)
+}
+
+/// Returns the sorted ids of the registered brokers, and of those that only partitions list.
+fn broker_ids(cluster: &Cluster) -> Vec<i32> {
+    let mut ids: Vec<i32> = cluster.brokers.keys().copied().collect();
+
+    let partitions = cluster.topics.iter().flat_map(|topic| &topic.partitions);
+    for replica in partitions.flat_map(|partition| &partition.replicas) {
+        if let Err(position) = ids.binary_search(&replica.broker) {
+            ids.insert(position, replica.broker);
+        }
+    }
+    ids
 }
 
 impl<'a> Node<'a> {
@@ -469,41 +503,38 @@ impl Dir {
             && self.is_below(100, added_bytes + self.growth_bytes)
     }
 
-    /// Returns whether the file system is less than `percent` full after `added_bytes` more.
-    ///
-    /// There is one exception. On a developer's machine, other files may fill 95 % of the disk
-    /// while the logs are tiny. A directory therefore counts as below every limit while its logs
-    /// are smaller than a tenth of the free space.
+    /// Returns whether the file system is less than `percent` full after `added_bytes` more, or the
+    /// directory is exempt from the limit.
     pub fn is_below(&self, percent: u64, added_bytes: u64) -> bool {
         let used_bytes = self.used_bytes.saturating_add(added_bytes);
         let log_bytes = self.log_bytes.saturating_add(added_bytes);
-        self.bytes_above(percent, used_bytes, log_bytes) == 0
+        self.bytes_above(percent, used_bytes, log_bytes).is_none()
     }
 
-    /// Returns by how many bytes a directory with this usage misses [`Self::is_below`], or 0 if it
-    /// is below `percent`. A directory of unknown size counts as below every limit.
-    pub fn bytes_above(&self, percent: u64, used_bytes: u64, log_bytes: u64) -> u64 {
+    /// Returns by how many bytes the directory would exceed `percent` with this usage.
+    ///
+    /// Returns `None` if it would be below the limit, or exempt from it. A directory is exempt if
+    /// its size is unknown, or if its logs are tiny (see [`EXEMPTION_DIVISOR`]).
+    pub fn bytes_above(&self, percent: u64, used_bytes: u64, log_bytes: u64) -> Option<u64> {
         if self.total_bytes == 0 {
-            return 0;
+            return None;
         }
 
-        // A size has to be strictly below its limit, hence the additional byte.
-        let above = |bytes: u64, limit: u64| bytes.saturating_add(1).saturating_sub(limit);
-        let free_bytes = self.total_bytes.saturating_sub(used_bytes);
-        let above_percent = above(used_bytes, self.total_bytes / 100 * percent);
-        let above_tenth_of_free = above(log_bytes, free_bytes / 10);
+        let limit_bytes = self.total_bytes / 100 * percent;
+        let exempt_bytes = self.total_bytes.saturating_sub(used_bytes) / EXEMPTION_DIVISOR;
+        if used_bytes < limit_bytes || log_bytes < exempt_bytes {
+            return None;
+        }
 
-        // Meeting either of the two limits is enough.
-        above_percent.min(above_tenth_of_free)
+        // It is enough to return to either of the two thresholds.
+        Some((used_bytes - limit_bytes).min(log_bytes - exempt_bytes))
     }
 
     /// Returns whether the directory should start to shed replicas: it has reached `percent`, or
     /// the expected growth of its logs would fill it completely.
     pub fn is_filling_up(&self, percent: u64) -> bool {
-        // `is_below` lets moves add logs up to a tenth of the free space. Shedding starts only at a
-        // fifth, so that filling and shedding do not alternate.
         let free_bytes = self.total_bytes.saturating_sub(self.used_bytes);
-        if self.log_bytes < free_bytes / 5 {
+        if self.log_bytes < free_bytes / SHEDDING_DIVISOR {
             return false;
         }
 

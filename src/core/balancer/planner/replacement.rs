@@ -419,10 +419,7 @@ impl Planner<'_> {
         let log = self.model.parts[draft.part].log(source.id);
 
         match reason {
-            // An active source could also have used another of its own directories. Unless the
-            // directory of the replica has failed, too few brokers are therefore reported as a lack
-            // of space, in the last arm.
-            Reason::Racks => same_rack(source, log),
+            Reason::Racks => rack_rule_obstacle(source, log),
             Reason::ReplicaLimit => obstacles::replica_limit(),
             Reason::Waiting => obstacles::absent_destination(),
             Reason::TooFewBrokers if !source.is_active() => {
@@ -436,6 +433,8 @@ impl Planner<'_> {
                 );
                 (reason, message)
             }
+            // This includes too few brokers for an intact replica on an active source, because
+            // space in another directory of the source would have helped too.
             _ => obstacles::no_space(percent),
         }
     }
@@ -483,9 +482,9 @@ impl Planner<'_> {
     /// `others` are the replicas that stay. At most `in_rack_max` of them may be in the rack of the
     /// chosen node.
     ///
-    /// If no node qualifies, the nodes may have failed for different reasons. The error is the last
-    /// of these in the order of [`Reason`]. It is therefore [`Reason::Waiting`] if waiting for any
-    /// node could help.
+    /// If no node qualifies, each may have been rejected for another reason. The error is then the
+    /// greatest [`Reason`]: `Waiting` if waiting for any node could help, or else `ReplicaLimit`,
+    /// `NoSpace` or `Racks`. It is `TooFewBrokers` if there was no node to consider.
     fn destination(
         &self,
         draft: &Draft,
@@ -609,28 +608,32 @@ impl Planner<'_> {
         }
 
         if is_reassignment {
-            // A repair or a move off a full disk must not wait for a drain, but the controller
-            // rejects a target that keeps a replica on a cordoned broker. The check below may
-            // therefore fail in this round. The round then removes the drain's cordon, and a later
-            // round passes the check.
-            if cause < Cause::Drain {
-                let nodes = draft.replicas.iter().map(|node| &self.model.nodes[*node]);
-                let draining = nodes.filter(|node| node.is_draining());
-                self.uncordoned.extend(draining.map(|node| node.id));
+            // These moves must not wait for a drain. If the cordon of a drain fails the check in
+            // this round, the round removes that cordon, and a later round passes the check.
+            if matches!(cause, Cause::Repair | Cause::Disk) {
+                self.uncordon_draining_nodes(&draft);
             }
-            self.check_reassignment(&draft)?;
+
+            self.check_controller_accepts(&draft)?;
+            self.check_safety(&draft)?;
         }
 
         self.commit(draft.part, cause, draft.replicas, &draft.copies);
         Ok(())
     }
 
-    /// Checks that the controller accepts the new replicas, and that they endanger neither the
-    /// availability nor the data of the partition.
-    fn check_reassignment(&self, draft: &Draft) -> Result<(), Obstacle> {
-        let part = &self.model.parts[draft.part];
-        let target = self.model.ids(&draft.replicas);
+    /// Makes this round remove the balancer's cordons from the draining brokers in a draft.
+    fn uncordon_draining_nodes(&mut self, draft: &Draft) {
+        for &index in &draft.replicas {
+            let node = &self.model.nodes[index];
+            if node.is_draining() {
+                self.uncordoned.insert(node.id);
+            }
+        }
+    }
 
+    /// Checks that the draft has no replica on a broker that is cordoned or not registered.
+    fn check_controller_accepts(&self, draft: &Draft) -> Result<(), Obstacle> {
         let mut nodes = draft.replicas.iter().map(|node| &self.model.nodes[*node]);
         if let Some(node) = nodes.find(|node| node.is_rejected()) {
             let id = node.id;
@@ -642,43 +645,35 @@ impl Planner<'_> {
             return Err((Reason::Cordoned, message));
         }
 
-        // New replicas count as in sync. The controller completes a reassignment to fewer replicas
-        // only when all of them are in sync.
-        let isr_size = target
-            .iter()
-            .filter(|id| part.replica(**id).is_none_or(|replica| replica.is_in_sync))
-            .count();
-        let is_shrinking = target.len() < part.replicas.len();
-        let cannot_complete = is_shrinking && isr_size < target.len();
-        if !part.tolerates_isr(isr_size) || cannot_complete {
-            let message = "Too few of the remaining replicas are in sync.";
-            return Err((Reason::Waiting, message.to_owned()));
-        }
+        Ok(())
+    }
 
-        // The change must not lower the number of replicas that can be expected to stay in the ISR.
-        // Replicas beyond `min.insync.replicas` are spare, so both counts are capped there.
+    /// Checks that the draft endangers neither the availability nor the data of the partition.
+    fn check_safety(&self, draft: &Draft) -> Result<(), Obstacle> {
+        let part = &self.model.parts[draft.part];
+        let target = self.model.ids(&draft.replicas);
+
+        let message = if !has_sufficient_isr(part, &target) {
+            "Too few of the remaining replicas are in sync."
+        } else if self.loses_reliable_replicas(part, &target) {
+            "Too many of the remaining replicas are on brokers that are in maintenance, or whose \
+             disk is full or hangs."
+        } else if may_lose_intact_copy(part, &target) {
+            "A damaged replica has to be repaired first. `ottla repair` shows its state."
+        } else {
+            return Ok(());
+        };
+        Err((Reason::Waiting, message.to_owned()))
+    }
+
+    /// Returns whether `target` has fewer replicas that can be expected to stay in the ISR than the
+    /// partition has now. Replicas beyond `min.insync.replicas` are spare, and do not count.
+    fn loses_reliable_replicas(&self, part: &Part<'_>, target: &[i32]) -> bool {
         let reliable_count = |ids: &[i32]| {
             let reliable = ids.iter().filter(|id| self.is_reliable(part, **id));
             reliable.count().min(part.topic.min_isr)
         };
-        if reliable_count(&target) < reliable_count(&part.current.brokers()) {
-            let message = "Too many of the remaining replicas are on brokers that are in \
-                           maintenance, or whose disk is full or hangs.";
-            return Err((Reason::Waiting, message.to_owned()));
-        }
-
-        // A replica that is removed may have the only intact copy of a damaged range.
-        let replicas = &part.current.replicas;
-        let removes_copy = replicas
-            .iter()
-            .any(|replica| !replica.is_offline && !target.contains(&replica.broker));
-        if removes_copy && replicas.iter().any(|replica| replica.is_damaged) {
-            let message =
-                "A damaged replica has to be repaired first. `ottla repair` shows its state.";
-            return Err((Reason::Waiting, message.to_owned()));
-        }
-
-        Ok(())
+        reliable_count(target) < reliable_count(&part.current.brokers())
     }
 
     /// Returns whether the current or new replica on a broker can be expected to stay in the ISR.
@@ -699,6 +694,32 @@ impl Planner<'_> {
     }
 }
 
+/// Returns whether enough replicas of `target` are in sync. New replicas count as in sync.
+fn has_sufficient_isr(part: &Part<'_>, target: &[i32]) -> bool {
+    let isr_size = target
+        .iter()
+        .filter(|id| part.replica(**id).is_none_or(|replica| replica.is_in_sync))
+        .count();
+
+    // The controller completes a reassignment to fewer replicas only when all of them are in sync.
+    let is_shrinking = target.len() < part.replicas.len();
+    if is_shrinking && isr_size < target.len() {
+        return false;
+    }
+
+    part.tolerates_isr(isr_size)
+}
+
+/// Returns whether `target` removes an online replica while a replica is damaged. The removed
+/// replica may have the only intact copy of the damaged range.
+fn may_lose_intact_copy(part: &Part<'_>, target: &[i32]) -> bool {
+    let replicas = &part.current.replicas;
+    let removes_online_replica = replicas
+        .iter()
+        .any(|replica| !replica.is_offline && !target.contains(&replica.broker));
+    removes_online_replica && replicas.iter().any(|replica| replica.is_damaged)
+}
+
 fn too_few_brokers(model: &Model<'_>, factor: usize) -> Obstacle {
     let message = format!(
         "The replication factor is {factor}, but the number of brokers that can take replicas is \
@@ -711,17 +732,21 @@ fn too_few_brokers(model: &Model<'_>, factor: usize) -> Obstacle {
 
 /// Returns the obstacle for a replica that the rack rule keeps on `node`. It offers `--relax-racks`
 /// where a decommission would apply.
-fn same_rack(node: &Node<'_>, log: Option<Log>) -> Obstacle {
+fn rack_rule_obstacle(node: &Node<'_>, log: Option<Log>) -> Obstacle {
     let id = node.id;
     let is_draining = |log: Log| node.dirs.get(log.dir).is_some_and(|dir| dir.is_draining);
 
-    let advice = match log {
-        Some(log) if is_draining(log) => format!(
+    let advice = if let Some(log) = log
+        && is_draining(log)
+    {
+        format!(
             ", or accept that with `ottla broker decommission {id} --log-dir {} --relax-racks`",
             node.path(log.dir)
-        ),
-        _ if node.is_active() => String::new(),
-        _ => format!(", or accept that with `ottla broker decommission {id} --relax-racks`"),
+        )
+    } else if !node.is_active() {
+        format!(", or accept that with `ottla broker decommission {id} --relax-racks`")
+    } else {
+        String::new()
     };
 
     let message = format!(

@@ -1,5 +1,9 @@
-//! A model of a Kafka cluster: its controller, replication and disks. It knows what an operator has
-//! set, and what the balancer has.
+//! A model of a Kafka cluster: its controller, replication and disks.
+//!
+//! The [`World`] holds the true state, of which [`World::observe`] returns the part that the Admin
+//! API shows. [`World::execute`] applies an Admin request, and [`World::advance`] lets time pass so
+//! that replicas copy data. After each change, [`World::settle`] does the work of the controller:
+//! it updates the ISRs, completes reassignments and elects leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,15 +22,19 @@ pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
 /// `file.delete.delay.ms`
 const DELETE_DELAY_MS: u64 = 60_000;
 const UNTHROTTLED_BYTES_PER_S: u64 = 1000 * MIB;
-/// The durations in the scenarios assume 200 MiB/s.
-const RATE: (&str, &str) = ("ottla.balancer.rate", "209715200");
+/// The model assumes that this many copies share a throttle rate, however many are running.
+const COPIES_PER_THROTTLE: u64 = 4;
+const BALANCER_RATE_KEY: &str = "ottla.balancer.rate";
+/// The durations in the scenarios assume this rate of 200 MiB/s.
+const BALANCER_RATE_VALUE: &str = "209715200";
 
 pub struct World {
     /// The true state, including what fenced brokers would report.
     pub cluster: Cluster,
     pub now_ms: u64,
     /// Partitions whose running reassignment the balancer has requested.
-    pub own: BTreeSet<TopicPartition>,
+    pub own_reassignments: BTreeSet<TopicPartition>,
+    /// Total size of the replicas that completed reassignments have added.
     pub copied_bytes: u64,
     /// An unfenced broker that answers no request.
     pub unresponsive: Option<i32>,
@@ -34,22 +42,31 @@ pub struct World {
     pub grows: bool,
     /// Directories that AlterReplicaLogDirs has named for replicas that do not exist yet.
     preferred_dirs: BTreeMap<(TopicPartition, i32), usize>,
-    /// Removed logs with their brokers, and when their space returns.
-    deleted: Vec<(i32, Log, u64)>,
+    removed_logs: Vec<RemovedLog>,
+}
+
+/// A log that no replica uses any more, but whose files still occupy space.
+struct RemovedLog {
+    broker: i32,
+    log: Log,
+    delete_at_ms: u64,
 }
 
 impl World {
     pub fn new(mut cluster: Cluster) -> Self {
-        cluster.settings.set(RATE.0, RATE.1).unwrap();
+        cluster
+            .settings
+            .set(BALANCER_RATE_KEY, BALANCER_RATE_VALUE)
+            .unwrap();
         Self {
             cluster,
             now_ms: 0,
-            own: BTreeSet::new(),
+            own_reassignments: BTreeSet::new(),
             copied_bytes: 0,
             unresponsive: None,
             grows: false,
             preferred_dirs: BTreeMap::new(),
-            deleted: Vec::new(),
+            removed_logs: Vec::new(),
         }
     }
 
@@ -95,6 +112,16 @@ impl World {
         topic.partitions.get_mut(name.partition as usize)
     }
 
+    /// Returns a dynamic config of a broker, without regard to the cluster-wide default.
+    pub fn broker_config(&self, broker: i32, key: &str) -> Option<&String> {
+        self.cluster
+            .brokers
+            .get(&broker)?
+            .configs
+            .as_ref()?
+            .get(key)
+    }
+
     pub fn set_default(&mut self, name: impl ToString, value: impl ToString) {
         self.execute(&Action::AlterDefaults(vec![ConfigChange::set(name, value)]));
     }
@@ -110,92 +137,106 @@ impl World {
     }
 
     pub fn set_fenced(&mut self, broker: i32, is_fenced: bool) {
-        self.cluster
-            .brokers
-            .entry(broker)
-            .and_modify(|broker| broker.is_fenced = is_fenced);
+        if let Some(broker) = self.cluster.brokers.get_mut(&broker) {
+            broker.is_fenced = is_fenced;
+        }
         self.settle();
     }
 
+    /// Applies an Admin request. The reassignments among these count as the balancer's.
     pub fn execute(&mut self, action: &Action) {
         match action {
-            Action::AlterDefaults(changes) => {
-                let cluster = &mut self.cluster;
-                alter(&mut cluster.defaults, changes);
-                cluster.directives = cluster
-                    .defaults
-                    .keys()
-                    .filter_map(|name| Directive::parse(name))
-                    .collect();
-
-                let defaults = cluster
-                    .defaults
-                    .iter()
-                    .map(|(name, value)| (name.as_str(), value.as_str()));
-                cluster.settings =
-                    BalancerSettings::from_configs([RATE].into_iter().chain(defaults));
-            }
+            Action::AlterDefaults(changes) => self.alter_defaults(changes),
             Action::AlterBroker(id, changes) => {
                 let broker = self.cluster.brokers.get_mut(id).unwrap();
-                alter(broker.configs.as_mut().unwrap(), changes);
+                alter_configs(broker.configs.as_mut().unwrap(), changes);
             }
-            Action::AlterTopics(topics) => topics
-                .iter()
-                .for_each(|(name, changes)| self.alter_topic(name, changes)),
+            Action::AlterTopics(topics) => {
+                for (name, changes) in topics {
+                    self.alter_topic(name, changes);
+                }
+            }
             Action::MoveToDirs(changes) => {
-                changes.iter().for_each(|change| self.move_to_dir(change))
+                for change in changes {
+                    self.move_to_dir(change);
+                }
             }
             Action::Reassign(changes) => {
                 for change in changes {
-                    if self.reassign(change) {
-                        self.own.insert(change.partition.clone());
+                    let is_accepted = self.reassign(change);
+                    if is_accepted {
+                        self.own_reassignments.insert(change.partition.clone());
                     }
                 }
             }
             Action::Elect(partitions) => {
                 for name in partitions {
-                    if let Some(partition) = self.partition_mut(name)
-                        && partition.replicas[0].is_in_sync
-                    {
-                        partition.leader = Some(partition.replicas[0].broker);
-                    }
+                    self.elect_preferred_leader(name);
                 }
             }
             Action::Unregister(id) => {
                 self.cluster.brokers.remove(id);
                 self.preferred_dirs.retain(|(_, broker), _| broker != id);
-                self.deleted.retain(|(broker, ..)| broker != id);
+                self.removed_logs.retain(|removed| removed.broker != *id);
             }
         }
 
         self.settle();
     }
 
+    /// Changes the cluster-wide defaults, and parses the directives and the settings from them.
+    fn alter_defaults(&mut self, changes: &[ConfigChange]) {
+        let cluster = &mut self.cluster;
+        alter_configs(&mut cluster.defaults, changes);
+
+        cluster.directives = cluster
+            .defaults
+            .keys()
+            .filter_map(|name| Directive::parse(name))
+            .collect();
+
+        let initial = [(BALANCER_RATE_KEY, BALANCER_RATE_VALUE)];
+        let defaults = cluster
+            .defaults
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
+        cluster.settings = BalancerSettings::from_configs(initial.into_iter().chain(defaults));
+    }
+
+    /// Changes the lists of throttled replicas, which are the only topic configs of the model.
     fn alter_topic(&mut self, name: &str, changes: &[ConfigChange]) {
-        for topic in self
+        let Some(topic) = self
             .cluster
             .topics
             .iter_mut()
-            .filter(|topic| topic.name == name)
-        {
-            for change in changes {
-                let is_leaders = change.name.starts_with("leader");
-                let list = if is_leaders {
-                    &mut topic.throttled_leaders
-                } else {
-                    &mut topic.throttled_followers
-                };
-                let mut configs = BTreeMap::from([(change.name.clone(), list.clone())]);
-                alter(&mut configs, std::slice::from_ref(change));
-                *list = configs.remove(&change.name).unwrap_or_default();
-                assert!(
-                    list == "*" || !list.contains('*'),
-                    "Kafka rejects the list {list}"
-                );
-            }
+            .find(|topic| topic.name == name)
+        else {
+            return;
+        };
+
+        for change in changes {
+            let list = if change.name.starts_with("leader") {
+                &mut topic.throttled_leaders
+            } else {
+                &mut topic.throttled_followers
+            };
+            *list = altered_value(list, &change.operation).unwrap_or_default();
+            assert!(
+                list == "*" || !list.contains('*'),
+                "Kafka rejects the list {list}"
+            );
         }
     }
 
+    fn elect_preferred_leader(&mut self, name: &TopicPartition) {
+        if let Some(partition) = self.partition_mut(name)
+            && partition.replicas[0].is_in_sync
+        {
+            partition.leader = Some(partition.replicas[0].broker);
+        }
+    }
+
+    /// Applies AlterReplicaLogDirs. Naming the current directory of a replica cancels its move.
     fn move_to_dir(&mut self, change: &DirChange) {
         let dirs = &self.cluster.brokers[&change.broker].dirs;
         let dir = dirs.iter().position(|dir| dir.path == change.path).unwrap();
@@ -220,52 +261,68 @@ impl World {
         }
     }
 
-    /// Returns whether the controller accepts the change.
+    /// Starts or cancels a reassignment. Returns whether the controller accepts the change.
     pub fn reassign(&mut self, change: &Reassignment) -> bool {
-        let Some(partition) = self
-            .partition(&change.partition)
-            .filter(|found| found.brokers() == change.expected)
-        else {
+        let Some(partition) = self.partition(&change.partition) else {
             return false;
         };
+        if partition.brokers() != change.expected {
+            return false;
+        }
 
-        let old = partition.replicas.clone();
-        let replicas = match &change.target {
-            Some(target)
-                if partition.is_reassigning()
-                    || !target.iter().all(|id| self.takes_replicas(*id)) =>
-            {
-                return false;
+        let Some(target) = &change.target else {
+            self.cancel_reassignment(&change.partition);
+            return true;
+        };
+
+        let is_target_usable = target.iter().all(|id| self.takes_replicas(*id));
+        if partition.is_reassigning() || !is_target_usable {
+            return false;
+        }
+        self.start_reassignment(&change.partition, target);
+        true
+    }
+
+    /// Lists the replicas of `target` first, and then those that the reassignment removes.
+    fn start_reassignment(&mut self, name: &TopicPartition, target: &[i32]) {
+        let current = &self.partition(name).unwrap().replicas;
+
+        let mut replicas = Vec::new();
+        for &broker in target {
+            match current.iter().find(|replica| replica.broker == broker) {
+                Some(existing) => replicas.push(existing.clone()),
+                None => replicas.push(self.new_replica(name, broker)),
             }
-            Some(target) => {
-                let kept = |id: &i32| old.iter().find(|replica| replica.broker == *id).cloned();
-                let listed = target
-                    .iter()
-                    .map(|id| kept(id).unwrap_or_else(|| self.new_replica(&change.partition, *id)));
-                let removed = old
-                    .iter()
-                    .filter(|replica| !target.contains(&replica.broker));
-                let removed = removed.map(|replica| Replica {
+        }
+        for replica in current {
+            if !target.contains(&replica.broker) {
+                replicas.push(Replica {
                     is_removing: true,
                     ..replica.clone()
                 });
-                listed.chain(removed).collect()
             }
-            // A cancellation restores the original replicas.
-            None => {
-                self.delete(old.iter().filter(|replica| replica.is_adding));
-                let original = old.into_iter().filter(|replica| !replica.is_adding);
-                original
-                    .map(|replica| Replica {
-                        is_removing: false,
-                        ..replica
-                    })
-                    .collect()
-            }
-        };
+        }
 
-        self.partition_mut(&change.partition).unwrap().replicas = replicas;
-        true
+        self.partition_mut(name).unwrap().replicas = replicas;
+    }
+
+    /// Removes the replicas that the reassignment has added, and keeps all others.
+    fn cancel_reassignment(&mut self, name: &TopicPartition) {
+        let current = self.partition(name).unwrap().replicas.clone();
+
+        let mut originals = Vec::new();
+        for replica in current {
+            if replica.is_adding {
+                self.remove_log(&replica);
+            } else {
+                originals.push(Replica {
+                    is_removing: false,
+                    ..replica
+                });
+            }
+        }
+
+        self.partition_mut(name).unwrap().replicas = originals;
     }
 
     /// Returns whether the broker is registered and has a directory that is not cordoned.
@@ -274,16 +331,16 @@ impl World {
         broker.is_some_and(|broker| broker.dirs.iter().any(|dir| !dir.is_cordoned))
     }
 
+    /// Returns an empty replica in the directory that AlterReplicaLogDirs has named, or else in the
+    /// first usable one.
     fn new_replica(&self, partition: &TopicPartition, broker: i32) -> Replica {
-        let mut dirs = self.cluster.brokers[&broker].dirs.iter();
-        let any = dirs
-            .position(|dir| !dir.is_cordoned && !dir.is_offline)
-            .unwrap_or(0);
-        let dir = self
-            .preferred_dirs
-            .get(&(partition.clone(), broker))
-            .copied()
-            .unwrap_or(any);
+        let dirs = &self.cluster.brokers[&broker].dirs;
+        let preferred = self.preferred_dirs.get(&(partition.clone(), broker));
+        let first_usable = dirs
+            .iter()
+            .position(|dir| !dir.is_cordoned && !dir.is_offline);
+        let dir = preferred.copied().or(first_usable).unwrap_or(0);
+
         Replica {
             broker,
             is_adding: true,
@@ -292,104 +349,133 @@ impl World {
         }
     }
 
-    /// Removes the logs of these replicas. Their space returns after [`DELETE_DELAY_MS`].
-    fn delete<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) {
-        let until_ms = self.now_ms + DELETE_DELAY_MS;
-        self.deleted
-            .extend(replicas.filter_map(|replica| Some((replica.broker, replica.log?, until_ms))));
+    /// Schedules the deletion of a replica's log. Its space returns after [`DELETE_DELAY_MS`].
+    fn remove_log(&mut self, replica: &Replica) {
+        if let Some(log) = replica.log {
+            self.removed_logs.push(RemovedLog {
+                broker: replica.broker,
+                log,
+                delete_at_ms: self.now_ms + DELETE_DELAY_MS,
+            });
+        }
     }
 
     /// Lets time pass: the leaders append, and the other replicas copy.
     pub fn advance(&mut self, seconds: u64) {
         self.now_ms += seconds * 1000;
 
-        let Cluster {
-            brokers,
-            topics,
-            defaults,
-            ..
-        } = &mut self.cluster;
-        let rate = |broker: i32, key: &str| {
-            let own = brokers
-                .get(&broker)
-                .and_then(|broker| broker.configs.as_ref()?.get(key));
-            own.or(defaults.get(key))
-                .map_or(UNTHROTTLED_BYTES_PER_S, |rate| rate.parse().unwrap())
+        // The topics are taken out, so that `replicate` can borrow the rest of the world.
+        let mut topics = std::mem::take(&mut self.cluster.topics);
+        for topic in &mut topics {
+            for partition in &mut topic.partitions {
+                self.replicate(partition, seconds);
+            }
+        }
+        self.cluster.topics = topics;
+
+        self.settle();
+    }
+
+    /// Grows the logs of a partition's online replicas towards the end of the partition.
+    fn replicate(&mut self, partition: &mut Partition, seconds: u64) {
+        let Some(leader) = partition.leader else {
+            return;
         };
 
-        for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-            let Some(leader) = partition.leader else {
+        let written_bytes_per_s = partition
+            .traffic
+            .map_or(0, |traffic| traffic.produced_bytes_per_s);
+        let grown_bytes = if self.grows {
+            written_bytes_per_s * seconds
+        } else {
+            0
+        };
+        let end_bytes = partition.size_bytes() + grown_bytes;
+
+        for replica in &mut partition.replicas {
+            if replica.is_offline {
                 continue;
+            }
+
+            let catch_up_bytes_per_s = if replica.is_adding {
+                // The new writes count towards the throttle, so only the rest serves to catch up.
+                let leader_rate = self.throttle_rate(leader, LEADER_RATE);
+                let follower_rate = self.throttle_rate(replica.broker, FOLLOWER_RATE);
+                let rate = leader_rate.min(follower_rate);
+                rate.saturating_sub(written_bytes_per_s) / COPIES_PER_THROTTLE
+            } else {
+                UNTHROTTLED_BYTES_PER_S
             };
+            let fetched_bytes = grown_bytes + catch_up_bytes_per_s * seconds;
 
-            let written = partition
-                .traffic
-                .map_or(0, |traffic| traffic.produced_bytes_per_s);
-            let growth = if self.grows { written } else { 0 };
-            let end = partition.size_bytes() + growth * seconds;
+            if let Some(log) = &mut replica.log {
+                log.size_bytes = end_bytes.min(log.size_bytes + fetched_bytes);
+                replica.is_in_sync |= log.size_bytes == end_bytes;
+            }
 
-            for replica in partition
-                .replicas
-                .iter_mut()
-                .filter(|replica| !replica.is_offline)
-            {
-                let throttled = rate(leader, LEADER_RATE).min(rate(replica.broker, FOLLOWER_RATE));
-                let rate = if replica.is_adding {
-                    throttled.saturating_sub(written) / 4
-                } else {
-                    UNTHROTTLED_BYTES_PER_S
-                };
-
-                // Returns whether the log has caught up.
-                let copy = |log: &mut Log| {
-                    log.size_bytes = end.min(log.size_bytes + (rate + growth) * seconds);
-                    log.size_bytes == end
-                };
-                replica.is_in_sync |= replica.log.as_mut().is_some_and(copy);
-                if replica.future_log.as_mut().is_some_and(copy) {
-                    self.deleted.push((
-                        replica.broker,
-                        replica.log.unwrap(),
-                        self.now_ms + DELETE_DELAY_MS,
-                    ));
+            // A future log replaces the current log once it has caught up.
+            if let Some(future_log) = &mut replica.future_log {
+                future_log.size_bytes = end_bytes.min(future_log.size_bytes + fetched_bytes);
+                if future_log.size_bytes == end_bytes {
+                    self.remove_log(replica);
                     replica.log = replica.future_log.take();
                 }
             }
         }
-        self.settle();
+    }
+
+    /// Returns the throttle rate `key` that applies to a broker, in bytes per second.
+    fn throttle_rate(&self, broker: i32, key: &str) -> u64 {
+        let default = self.cluster.defaults.get(key);
+        match self.broker_config(broker, key).or(default) {
+            Some(rate) => rate.parse().unwrap(),
+            None => UNTHROTTLED_BYTES_PER_S,
+        }
     }
 
     /// Derives the state that follows from configs, failures and sizes.
     pub fn settle(&mut self) {
         self.update_cordons();
 
+        // The topics are taken out, so that the calls can borrow the rest of the world.
         let mut topics = std::mem::take(&mut self.cluster.topics);
         for topic in &mut topics {
             for partition in &mut topic.partitions {
                 self.update_isr(partition);
-                self.complete(partition, &topic.name, topic.min_isr);
+                if can_complete_reassignment(partition) {
+                    self.check_isr_at_completion(partition, &topic.name, topic.min_isr);
+                    self.complete_reassignment(partition);
+                }
                 elect_leader(partition);
             }
         }
         self.cluster.topics = topics;
 
-        let own = std::mem::take(&mut self.own).into_iter();
-        self.own = own
-            .filter(|name| self.partition(name).is_some_and(Partition::is_reassigning))
-            .collect();
+        self.forget_ended_reassignments();
+        self.update_usable_space();
+    }
+
+    fn forget_ended_reassignments(&mut self) {
+        let mut running = std::mem::take(&mut self.own_reassignments);
+        running.retain(|name| self.partition(name).is_some_and(Partition::is_reassigning));
+        self.own_reassignments = running;
+    }
+
+    /// Deletes the removed logs that are due, and subtracts all other logs from the free space.
+    fn update_usable_space(&mut self) {
+        self.removed_logs
+            .retain(|removed| removed.delete_at_ms > self.now_ms);
 
         self.cluster.update_space();
-        // Removed logs occupy space until their delay has passed.
-        self.deleted
-            .retain(|(.., until_ms)| *until_ms > self.now_ms);
-        for (broker, log, _) in &self.deleted {
-            if let Some(broker) = self.cluster.brokers.get_mut(broker) {
-                let dir = &mut broker.dirs[log.dir];
-                dir.usable_bytes = dir.usable_bytes.saturating_sub(log.size_bytes);
+        for removed in &self.removed_logs {
+            if let Some(broker) = self.cluster.brokers.get_mut(&removed.broker) {
+                let dir = &mut broker.dirs[removed.log.dir];
+                dir.usable_bytes = dir.usable_bytes.saturating_sub(removed.log.size_bytes);
             }
         }
     }
 
+    /// Applies `cordoned.log.dirs` to the directories of the running brokers.
     fn update_cordons(&mut self) {
         let brokers = self.cluster.brokers.values_mut();
         for broker in brokers.filter(|broker| !broker.is_fenced) {
@@ -401,10 +487,11 @@ impl World {
         }
     }
 
-    /// Removes offline replicas from the ISR, except the last one.
+    /// Determines which replicas are offline, and removes them from the ISR. The last member of the
+    /// ISR stays in it.
     fn update_isr(&self, partition: &mut Partition) {
         for position in 0..partition.replicas.len() {
-            let is_last = in_sync(partition.replicas.iter()) <= 1;
+            let is_last = in_sync_count(partition.replicas.iter()) <= 1;
             let replica = &mut partition.replicas[position];
             let broker = self.cluster.brokers.get(&replica.broker);
             replica.is_offline = broker.is_none_or(|broker| {
@@ -416,48 +503,55 @@ impl World {
         }
     }
 
-    /// Completes a reassignment when its new replicas are in sync, without regard to
-    /// `min.insync.replicas`.
-    fn complete(&mut self, partition: &mut Partition, topic: &str, min_isr: usize) {
+    /// Checks that a reassignment of the balancer leaves `min.insync.replicas` members in the ISR,
+    /// or as many as the original replicas have. The controller of the model does not ensure that.
+    fn check_isr_at_completion(&self, partition: &Partition, topic: &str, min_isr: usize) {
+        let name = TopicPartition::new(topic, partition.index);
+        if !self.own_reassignments.contains(&name) {
+            return;
+        }
+
         let replicas = &partition.replicas;
-        let remaining = in_sync(replicas.iter().filter(|replica| !replica.is_removing));
-        let is_copying = replicas
-            .iter()
-            .any(|replica| replica.is_adding && !replica.is_in_sync);
-        if !partition.is_reassigning() || remaining == 0 || is_copying {
-            return;
-        }
+        let size_before = in_sync_count(replicas.iter().filter(|replica| !replica.is_adding));
+        let size_after = in_sync_count(replicas.iter().filter(|replica| !replica.is_removing));
+        assert!(
+            size_after >= size_before.min(min_isr),
+            "invariant 2: {topic} {partition:?}"
+        );
+    }
 
-        // A lower replication factor also waits for all remaining replicas.
-        let adding = replicas.iter().filter(|replica| replica.is_adding).count();
-        let removing = replicas
-            .iter()
-            .filter(|replica| replica.is_removing)
-            .count();
-        let is_lagging = replicas
-            .iter()
-            .any(|replica| !replica.is_removing && !replica.is_in_sync);
-        if adding < removing && is_lagging {
-            return;
-        }
+    fn complete_reassignment(&mut self, partition: &mut Partition) {
+        let size_bytes = partition.size_bytes();
 
-        if self
-            .own
-            .contains(&TopicPartition::new(topic, partition.index))
-        {
-            let original = in_sync(replicas.iter().filter(|replica| !replica.is_adding));
-            assert!(
-                remaining >= original.min(min_isr),
-                "invariant 2: {topic} {partition:?}"
-            );
-        }
-
-        self.copied_bytes += partition.size_bytes() * adding as u64;
-        self.delete(replicas.iter().filter(|replica| replica.is_removing));
-        partition.replicas.retain(|replica| !replica.is_removing);
         for replica in &mut partition.replicas {
-            replica.is_adding = false;
+            if replica.is_adding {
+                self.copied_bytes += size_bytes;
+                replica.is_adding = false;
+            }
+            if replica.is_removing {
+                self.remove_log(replica);
+            }
         }
+        partition.replicas.retain(|replica| !replica.is_removing);
+    }
+}
+
+/// Returns whether a reassignment is running, and the replicas that it waits for are in sync.
+fn can_complete_reassignment(partition: &Partition) -> bool {
+    let replicas = &partition.replicas;
+    let mut adding = replicas.iter().filter(|replica| replica.is_adding);
+    let removing = replicas.iter().filter(|replica| replica.is_removing);
+    let mut target = replicas.iter().filter(|replica| !replica.is_removing);
+
+    if !partition.is_reassigning() || in_sync_count(target.clone()) == 0 {
+        return false;
+    }
+
+    let lowers_factor = adding.clone().count() < removing.count();
+    if lowers_factor {
+        target.all(|replica| replica.is_in_sync)
+    } else {
+        adding.all(|replica| replica.is_in_sync)
     }
 }
 
@@ -475,12 +569,12 @@ fn elect_leader(partition: &mut Partition) {
     }
 }
 
-pub fn in_sync<'a>(replicas: impl Iterator<Item = &'a Replica>) -> usize {
+pub fn in_sync_count<'a>(replicas: impl Iterator<Item = &'a Replica>) -> usize {
     replicas.filter(|replica| replica.is_in_sync).count()
 }
 
 /// Applies the changes like IncrementalAlterConfigs.
-fn alter(configs: &mut BTreeMap<String, String>, changes: &[ConfigChange]) {
+fn alter_configs(configs: &mut BTreeMap<String, String>, changes: &[ConfigChange]) {
     let names: BTreeSet<&str> = changes.iter().map(|change| change.name.as_str()).collect();
     assert_eq!(
         names.len(),
@@ -490,19 +584,27 @@ fn alter(configs: &mut BTreeMap<String, String>, changes: &[ConfigChange]) {
 
     for change in changes {
         let old = configs.remove(&change.name).unwrap_or_default();
-        let mut list: Vec<&str> = old.split(',').filter(|entry| !entry.is_empty()).collect();
-        match &change.operation {
-            ConfigOperation::Set(value) => list = vec![value],
-            ConfigOperation::Delete => continue,
-            ConfigOperation::Append(value) => list.extend(
-                value
-                    .split(',')
-                    .filter(|new| !old.split(',').any(|it| it == *new)),
-            ),
-            ConfigOperation::Subtract(value) => {
-                list.retain(|entry| !value.split(',').any(|removed| removed == *entry))
-            }
+        if let Some(new) = altered_value(&old, &change.operation) {
+            configs.insert(change.name.clone(), new);
         }
-        configs.insert(change.name.clone(), list.join(","));
+    }
+}
+
+/// Returns the value of a config after an operation, or `None` if the operation deletes it.
+fn altered_value(old: &str, operation: &ConfigOperation) -> Option<String> {
+    let contains = |list: &str, wanted: &str| list.split(',').any(|entry| entry == wanted);
+    let mut entries: Vec<&str> = old.split(',').filter(|entry| !entry.is_empty()).collect();
+
+    match operation {
+        ConfigOperation::Set(value) => Some(value.clone()),
+        ConfigOperation::Delete => None,
+        ConfigOperation::Append(added) => {
+            entries.extend(added.split(',').filter(|&entry| !contains(old, entry)));
+            Some(entries.join(","))
+        }
+        ConfigOperation::Subtract(removed) => {
+            entries.retain(|&entry| !contains(removed, entry));
+            Some(entries.join(","))
+        }
     }
 }

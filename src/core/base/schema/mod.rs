@@ -102,6 +102,14 @@ pub trait Schema: Sized {
 }
 
 /// Declares messages and their parts; see [the module](crate::schema).
+///
+/// The first three rules take one struct at a time from the input. The rules that start with `@`
+/// are internal:
+///
+/// - `@part` generates a struct with its `Default`, `Field` and `Json` implementations.
+/// - `@nullable` generates its `NullableField` implementation.
+/// - `@default`, `@tag` and `@in_version` turn the optional clauses of a field into expressions:
+///   its default value, its tag as an `Option<u32>`, and whether the version has the field.
 #[macro_export]
 macro_rules! record_schema {
     () => {};
@@ -181,25 +189,27 @@ macro_rules! record_schema {
             ) -> ::core::result::Result<Self, $crate::schema::SchemaError> {
                 #[allow(unused_mut)]
                 let mut value = Self::default();
-                let _inner = layout.inside();
+                let _field_layout = layout.inside();
 
+                // The untagged fields come first, in the order of their declaration.
                 $(
                     if $crate::record_schema!(@tag $($tag)?).is_none()
                         && $crate::record_schema!(@in_version layout $(, $versions)?)
                     {
-                        value.$field = $crate::schema::Field::read(reader, _inner)?;
+                        value.$field = $crate::schema::Field::read(reader, _field_layout)?;
                     }
                 )*
 
                 if layout.is_flexible() {
-                    reader.tagged_fields(|_tag, _field| {
+                    // The closure receives each tag in the input, with a reader for its value.
+                    reader.tagged_fields(|_input_tag, _value_reader| {
                         $(
-                            if $crate::record_schema!(@tag $($tag)?) == Some(_tag)
+                            if $crate::record_schema!(@tag $($tag)?) == Some(_input_tag)
                                 && $crate::record_schema!(@in_version layout $(, $versions)?)
                             {
                                 value.$field =
-                                    $crate::schema::Field::read(_field, layout.tagged())?;
-                                return _field.expect_end();
+                                    $crate::schema::Field::read(_value_reader, layout.tagged())?;
+                                return _value_reader.expect_end();
                             }
                         )*
                         // The tag is unknown, so the field is skipped.
@@ -215,16 +225,18 @@ macro_rules! record_schema {
                 writer: &mut $crate::schema::Writer,
                 layout: $crate::schema::Layout,
             ) -> ::core::result::Result<(), $crate::schema::SchemaError> {
-                let _inner = layout.inside();
+                let _field_layout = layout.inside();
 
+                // The untagged fields come first, in the order of their declaration.
                 $(
                     if $crate::record_schema!(@tag $($tag)?).is_none()
                         && $crate::record_schema!(@in_version layout $(, $versions)?)
                     {
-                        $crate::schema::Field::write(&self.$field, writer, _inner)?;
+                        $crate::schema::Field::write(&self.$field, writer, _field_layout)?;
                     }
                 )*
 
+                // The tagged fields follow, except for those that have their default value.
                 if layout.is_flexible() {
                     #[allow(unused_mut)]
                     let mut tagged = $crate::schema::TaggedFields::default();
@@ -265,6 +277,11 @@ macro_rules! record_schema {
             }
         }
 
+        $crate::record_schema!(@nullable $name);
+    };
+
+    // A nullable struct is a marker for its presence, followed by the struct if it is present.
+    (@nullable $name:ident) => {
         impl $crate::schema::NullableField for $name {
             fn read_nullable(
                 reader: &mut $crate::schema::Reader<'_>,

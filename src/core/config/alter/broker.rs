@@ -2,6 +2,17 @@
 //! validates the change against its own `server.properties` before the controller writes it. As in
 //! Kafka, invalid broker settings are rejected with InvalidRequest, and invalid topic settings with
 //! InvalidConfig.
+//!
+//! [`validate_broker_op`] checks a single operation of a request. [`validate_broker`] then checks
+//! the resulting set of values in four steps:
+//!
+//! 1. Each value on its own.
+//! 2. The rules that also apply at startup.
+//! 3. Kafka's rules for dynamic changes.
+//! 4. Ottla's own rules for dynamic changes.
+//!
+//! Each rule of the last two steps is a function `*_problem`, which returns the reason for
+//! rejecting the change, or `None`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,35 +31,35 @@ use crate::tiered::SAME_AS_TOTAL_RETENTION;
 use crate::value::parse_value;
 use crate::vendors;
 
-/// Ottla loads no Java classes. It always builds principals like Kafka's default class, so other
-/// classes are rejected.
-const PRINCIPAL_BUILDER: &str = "principal.builder.class";
-const INVALID: &str = "Invalid dynamic configuration";
+/// Part of the error messages about a violated rule for dynamic changes.
+const INVALID_CHANGE: &str = "Invalid dynamic configuration";
 
 /// Checks that the operation is allowed for the key.
 pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
-    let verb = match change.op {
-        // Reject settings of other distributions that prevent a start. Once stored, such a setting
-        // would make the next start fail, and it cannot be deleted while the cluster is stopped.
-        Op::Set => return check_vendor(&change.key, change.value.as_deref().unwrap_or_default()),
-        Op::Delete => return Ok(()),
-        Op::Append => "append",
-        Op::Subtract => "subtract",
-    };
-
-    match defs::broker().find(|def| def.name == change.key) {
-        None => Err(ConfigError::invalid(format!(
-            "Unknown config name: {}",
-            change.key
-        ))),
-        Some(def) if def.kind != Kind::List => Err(ConfigError::invalid(format!(
-            "Config value {verb} is not allowed for config key: {}",
-            change.key
-        ))),
-        Some(_) => Ok(()),
+    match change.op {
+        Op::Set => check_vendor(&change.key, change.value.as_deref().unwrap_or_default()),
+        Op::Delete => Ok(()),
+        Op::Append => check_is_list(&change.key, "append"),
+        Op::Subtract => check_is_list(&change.key, "subtract"),
     }
 }
 
+/// Checks that the key has the type LIST. `operation` is used in the error message.
+fn check_is_list(key: &str, operation: &str) -> Result<(), ConfigError> {
+    let Some(def) = defs::broker().find(|def| def.name == key) else {
+        return Err(ConfigError::invalid(format!("Unknown config name: {key}")));
+    };
+    if def.kind != Kind::List {
+        return Err(ConfigError::invalid(format!(
+            "Config value {operation} is not allowed for config key: {key}"
+        )));
+    }
+
+    Ok(())
+}
+
+/// Rejects settings of other distributions that prevent a start. Once stored, such a setting would
+/// make the next start fail, and it cannot be deleted while the cluster is stopped.
 fn check_vendor(key: &str, value: &str) -> Result<(), ConfigError> {
     match vendors::refusal(key, value) {
         Some(why) => Err(ConfigError::bad_request(format!("{key}: {why}"))),
@@ -96,7 +107,10 @@ fn validate_value(name: &str, text: &str) -> Result<(), ConfigError> {
     };
 
     parse_value(def, text)?;
-    if def.name == PRINCIPAL_BUILDER && def.default.value() != Some(text) {
+
+    // Ottla loads no Java classes, and always builds principals like Kafka's default class.
+    let is_principal_builder = def.name == keys::PRINCIPAL_BUILDER_CLASS.name();
+    if is_principal_builder && def.default.value() != Some(text) {
         let why = format!("Class {text} could not be found.");
         return Err(ConfigError::invalid_value(name, text, &why));
     }
@@ -150,18 +164,18 @@ fn check_kafka_change_rules(
     before: &EffectiveConfig,
     after: &EffectiveConfig,
 ) -> Result<(), ConfigError> {
-    let problem = check_threads(before, after)
-        .or_else(|| check_local_retention(after))
-        .or_else(|| check_remote_copy_lag(after))
-        .or_else(|| check_connections(before, after))
-        .or_else(|| check_reporters(before, after));
+    let problem = thread_pools_problem(before, after)
+        .or_else(|| local_retention_problem(after))
+        .or_else(|| remote_copy_lag_problem(after))
+        .or_else(|| connection_limit_problem(before, after))
+        .or_else(|| reporters_problem(before, after));
     let Some(why) = problem else { return Ok(()) };
 
     // Kafka's message contains the name of a Java exception. Ottla returns the same text,
     // because scripts may search for it.
     Err(ConfigError::bad_request(format!(
         "Invalid value org.apache.kafka.common.config.ConfigException: {why} for configuration \
-         {INVALID}"
+         {INVALID_CHANGE}"
     )))
 }
 
@@ -170,8 +184,8 @@ fn check_ottla_change_rules(
     before: &EffectiveConfig,
     after: &EffectiveConfig,
 ) -> Result<(), ConfigError> {
-    match check_listeners(before, after).or_else(|| check_logins(before, after)) {
-        Some(why) => Err(ConfigError::bad_request(format!("{INVALID}: {why}"))),
+    match listeners_problem(before, after).or_else(|| next_start_problem(before, after)) {
+        Some(why) => Err(ConfigError::bad_request(format!("{INVALID_CHANGE}: {why}"))),
         None => Ok(()),
     }
 }
@@ -233,7 +247,7 @@ pub(crate) fn is_security_key(name: &str) -> bool {
 }
 
 /// As in Kafka, a single change can at most double or halve the size of a thread pool.
-fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
+fn thread_pools_problem(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
     const NETWORK: Key<i32> = keys::NUM_NETWORK_THREADS;
     let pools = [
         keys::NUM_IO_THREADS,
@@ -249,7 +263,7 @@ fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<St
     ];
 
     for key in pools {
-        if let Some(why) = check_thread_count(key, before.get(key), after.get(key)) {
+        if let Some(why) = resize_problem(key, before.get(key), after.get(key)) {
             return Some(why);
         }
     }
@@ -258,11 +272,11 @@ fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<St
     after.node().listeners.all.iter().find_map(|listener| {
         let old = before.of_listener(&listener.name, NETWORK);
         let new = after.of_listener(&listener.name, NETWORK);
-        check_thread_count(NETWORK, old, new)
+        resize_problem(NETWORK, old, new)
     })
 }
 
-fn check_thread_count(key: Key<i32>, old: i32, new: i32) -> Option<String> {
+fn resize_problem(key: Key<i32>, old: i32, new: i32) -> Option<String> {
     let violation = ResizeViolation::of(old, new)?;
 
     // Kafka words the errors of the log cleaner differently.
@@ -328,7 +342,7 @@ impl ResizeViolation {
 }
 
 /// Local retention must not exceed total retention.
-fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
+fn local_retention_problem(after: &EffectiveConfig) -> Option<String> {
     let limits = [
         (
             keys::LOG_LOCAL_RETENTION_MS,
@@ -366,7 +380,7 @@ fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
 }
 
 /// Segments must be copied to remote storage before the local retention ends (KIP-1241).
-fn check_remote_copy_lag(after: &EffectiveConfig) -> Option<String> {
+fn remote_copy_lag_problem(after: &EffectiveConfig) -> Option<String> {
     let retentions = [
         (
             keys::LOG_REMOTE_COPY_LAG_MS,
@@ -400,22 +414,23 @@ fn check_remote_copy_lag(after: &EffectiveConfig) -> Option<String> {
 }
 
 /// Rejects connection limits of 0, because no client could connect to revert the change.
-fn check_connections(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    let is_closed_by = |key: Key<i32>| {
-        after.node().listeners.all.iter().any(|listener| {
-            let limit = |config: &EffectiveConfig| config.of_listener(&listener.name, key);
-            limit(after) == 0 && limit(before) != 0
-        })
-    };
+fn connection_limit_problem(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
+    for key in [keys::MAX_CONNECTIONS, keys::MAX_CONNECTION_CREATION_RATE] {
+        for listener in &after.node().listeners.all {
+            let old_limit = before.of_listener(&listener.name, key);
+            let new_limit = after.of_listener(&listener.name, key);
+            if new_limit == 0 && old_limit != 0 {
+                return Some(format!("Invalid {key} 0"));
+            }
+        }
+    }
 
-    let keys = [keys::MAX_CONNECTIONS, keys::MAX_CONNECTION_CREATION_RATE];
-    let key = keys.into_iter().find(|key| is_closed_by(*key))?;
-    Some(format!("Invalid {key} 0"))
+    None
 }
 
 /// Ottla loads no Java classes, so any reporter other than the default is rejected as a class that
 /// cannot be found.
-fn check_reporters(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
+fn reporters_problem(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
     const KEY: Key<Vec<String>> = keys::METRIC_REPORTERS;
 
     let old = before.get(KEY);
@@ -424,6 +439,7 @@ fn check_reporters(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
         name != "org.apache.kafka.common.metrics.JmxReporter" && !old.contains(name)
     };
 
+    // The repeated word "class" is deliberate: Java prints a class as `class <name>`.
     new.iter().any(is_unknown).then(|| {
         format!(
             "Validation of dynamic config update of Set({KEY}) failed with class class \
@@ -433,7 +449,7 @@ fn check_reporters(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
 }
 
 /// Rejects changes of the listeners, which Ottla applies only at startup.
-fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
+fn listeners_problem(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
     let keys = [
         keys::LISTENERS.def,
         keys::LISTENER_SECURITY_PROTOCOL_MAP.def,
@@ -445,21 +461,21 @@ fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
     Some(format!("Ottla cannot change {changed} at runtime"))
 }
 
-/// Rejects SASL settings that prevent all logins. They take effect at the next restart, after which
-/// no client could log in to revert the change.
-fn check_logins(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    // `of_logins` validates the security settings with which the node would restart. In both
-    // checks, a problem that existed before the change must not block the change.
-    if before.of_logins().is_err() {
+/// Rejects security settings that would be invalid at the next start, when no client could log in
+/// to revert the change. A problem that existed before the change does not block the change.
+fn next_start_problem(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
+    let was_invalid = before.validated_start_config().is_err();
+    if was_invalid {
         return None;
     }
-    if let Err(error) = after.of_logins() {
+    if let Err(error) = after.validated_start_config() {
         return Some(error.to_string());
     }
 
-    // `of_logins` tolerates an unusable dynamic `sasl.mechanism.inter.broker.protocol` by ignoring
-    // it, so that the node can start. A request must not introduce one.
-    if before.ignored_inter_broker_mechanism().is_some() {
+    // The node does start with an unusable dynamic `sasl.mechanism.inter.broker.protocol`, but it
+    // ignores the value. A request must not introduce such a value either.
+    let was_mechanism_ignored = before.ignored_inter_broker_mechanism().is_some();
+    if was_mechanism_ignored {
         return None;
     }
     after

@@ -7,7 +7,7 @@ use crate::effective::EffectiveConfig;
 use crate::error::ConfigError;
 use crate::keys::{self, Key};
 use crate::settings::Settings;
-use crate::tiered::{SAME_AS_TOTAL_RETENTION, TierLimits};
+use crate::tiered::TierLimits;
 use crate::value::parse_value;
 
 /// Validates the complete set of values that are set on a topic. `before` contains the current
@@ -92,45 +92,48 @@ fn tiering_conflict(topic: &impl Settings<keys::Topic>) -> Option<String> {
 
 /// Checks that copy lag ≤ local retention ≤ total retention. The copy lag is the delay before a
 /// segment is copied to remote storage, which must happen before the local segment is deleted.
-/// `key` is that of the local retention, and `unit` is its suffix.
+///
+/// The function runs once for the size limits and once for the time limits. `unit` is the suffix of
+/// their keys, `bytes` or `ms`.
 fn limits_conflict(
     topic: &impl Settings<keys::Topic>,
     limits: TierLimits,
-    key: Key<i64, keys::Topic>,
+    local_key: Key<i64, keys::Topic>,
     unit: &str,
 ) -> Option<String> {
     let TierLimits {
-        retention,
+        retention: total,
         local_retention: local,
         copy_lag,
     } = limits;
-    let invalid = |why: String| format!("Invalid value {local} for configuration {key}: {why}");
-    let differs_from_total = topic.get(key) != SAME_AS_TOTAL_RETENTION && local != retention;
+    let is_total_limited = total >= 0;
+    let is_local_limited = local >= 0;
 
-    // A negative retention is unlimited.
-    if differs_from_total && local < 0 {
-        return Some(invalid(format!(
-            "Value must not be -1 as retention.{unit} value is set as {retention}."
+    let invalid_local =
+        |why: String| format!("Invalid value {local} for configuration {local_key}: {why}");
+    if is_total_limited && !is_local_limited {
+        return Some(invalid_local(format!(
+            "Value must not be -1 as retention.{unit} value is set as {total}."
         )));
     }
-    if retention >= 0 && local > retention {
-        return Some(invalid(format!(
-            "Value must not be more than retention.{unit} property value: {retention}"
+    if is_total_limited && local > total {
+        return Some(invalid_local(format!(
+            "Value must not be more than retention.{unit} property value: {total}"
         )));
     }
 
-    if differs_from_total && topic.get(keys::topic::REMOTE_LOG_COPY_DISABLE) {
+    if local != total && topic.get(keys::topic::REMOTE_LOG_COPY_DISABLE) {
         return Some(format!(
-            "When `remote.log.copy.disable` is set to true, the `{key}` and `retention.{unit}` \
-             must be set to the identical value because there will be no more logs copied to the \
-             remote storage."
+            "When `remote.log.copy.disable` is set to true, the `{local_key}` and \
+             `retention.{unit}` must be set to the identical value because there will be no more \
+             logs copied to the remote storage."
         ));
     }
 
-    if local >= 0 && copy_lag > local {
+    if is_local_limited && copy_lag > local {
         return Some(format!(
             "Invalid value {copy_lag} for configuration remote.copy.lag.{unit}: Value must not \
-             exceed {key} (effective value: {local})"
+             exceed {local_key} (effective value: {local})"
         ));
     }
 

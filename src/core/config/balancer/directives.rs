@@ -23,8 +23,11 @@ use super::PREFIX;
 pub enum Directive {
     /// `paused`: no move starts.
     Paused,
-    /// `unconfirmed`: Apache Kafka's controller, which does not check for Alter on the cluster, may
-    /// have stored the requests. No broker executes them until an operator deletes this directive.
+    /// `unconfirmed`: the pending requests are on hold until an operator deletes this directive.
+    ///
+    /// Ottla's controller sets it when it takes over from Apache Kafka's controller. That
+    /// controller stores a request without checking that its author has the Alter permission on the
+    /// cluster.
     Unconfirmed,
     /// `rebalance`: even out replicas and leaders.
     Balance,
@@ -111,11 +114,8 @@ impl Directive {
                 Self::DirMove(partition(topic, index)?, id(broker)?)
             }
             ["owns", "cordon", path] => Self::OwnsCordon(from_hex(path)?),
-            // The words between `owns` and the number are the key of the throttle, such as
-            // `leader.replication.throttled.rate`. Each such key ends with `rate` or `second`.
-            ["owns", .., "rate" | "second", rate] => {
-                let key = words.get(1..words.len() - 1)?.join(".");
-                Self::OwnsRate(key, rate.parse().ok()?)
+            ["owns", ref key_words @ .., rate] if is_throttle_key(key_words) => {
+                Self::OwnsRate(key_words.join("."), rate.parse().ok()?)
             }
             _ => return None,
         };
@@ -160,6 +160,12 @@ impl fmt::Display for Directive {
             Self::OwnsCordon(path) => write!(f, "owns.cordon.{}", to_hex(path)),
         }
     }
+}
+
+/// Returns whether the words can form the key of a throttle. These keys end like
+/// `leader.replication.throttled.rate` or `replica.alter.log.dirs.io.max.bytes.per.second`.
+fn is_throttle_key(words: &[&str]) -> bool {
+    matches!(words, [.., "rate" | "second"])
 }
 
 /// Parses a broker id or a partition index.

@@ -23,22 +23,20 @@ pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), Conf
 
     // These directives record a throttle or a cordoned log directory that the balancer has set on
     // one broker, and are stored with that broker. All other keys apply to the whole cluster.
-    let belongs_to_broker = matches!(
+    let is_broker_key = matches!(
         directive,
         Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_))
     );
-    if belongs_to_broker == is_per_broker {
-        return Ok(());
+    if is_broker_key && !is_per_broker {
+        let why = format!("{name} can only be set for a single broker.");
+        return Err(ConfigError::invalid(why));
+    }
+    if !is_broker_key && is_per_broker {
+        let why = format!("{name} can only be set as the default of all brokers.");
+        return Err(ConfigError::invalid(why));
     }
 
-    let resource = if belongs_to_broker {
-        "for a single broker"
-    } else {
-        "as the default of all brokers"
-    };
-    Err(ConfigError::invalid(format!(
-        "{name} can only be set {resource}."
-    )))
+    Ok(())
 }
 
 fn check_directive_value(directive: &Directive, value: &str) -> Result<(), String> {
@@ -57,7 +55,8 @@ fn check_setting(name: &str, value: &str) -> Result<(), String> {
     let mut settings = BalancerSettings::default();
     settings.set(name, value)?;
 
-    // `set` stores the pattern without compiling it.
+    // `set` validates all settings except `exclude.topics`, which it stores without compiling it.
+    // If another setting was set, the pattern is still the empty default, which is valid.
     match JavaPattern::whole(&settings.exclude_topics, Limits::NAMES) {
         Ok(_) => Ok(()),
         Err(error) => Err(format!("not a regular expression: {error}")),
@@ -93,11 +92,12 @@ mod tests {
             ("exclude.topics", "(", false, "not a regular expression"),
         ] {
             let result = validate(&format!("{PREFIX}{name}"), value, is_per_broker);
-            let message = result.err().map(|error| error.message).unwrap_or_default();
-            assert!(
-                message.contains(error) && message.is_empty() == error.is_empty(),
-                "{name}={value}: {message}"
-            );
+            if error.is_empty() {
+                assert_eq!(result, Ok(()), "{name}={value}");
+            } else {
+                let message = result.expect_err(name).message;
+                assert!(message.contains(error), "{name}={value}: {message}");
+            }
         }
     }
 }

@@ -27,7 +27,7 @@ config_defs! { GROUP_COORDINATORS for Broker:
 
     GROUP_CONSUMER_ASSIGNORS
         "group.consumer.assignors" List = "uniform,range",
-        DistinctSome, Medium ReadOnly Used,
+        NonEmptyDistinct, Medium ReadOnly Used,
         "Server-side assignors for consumer groups; the first is the default.";
 
     GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS
@@ -105,7 +105,7 @@ config_defs! { GROUP_COORDINATORS for Broker:
 
     GROUP_COORDINATOR_REBALANCE_PROTOCOLS
         "group.coordinator.rebalance.protocols" List = "classic,consumer,streams",
-        SomeOf(&["consumer", "classic", "share", "streams"]), Medium ReadOnly Used,
+        NonEmptyListOf(&["consumer", "classic", "share", "streams"]), Medium ReadOnly Used,
         "Enabled group protocols. Deprecated; feature versions replace it.";
 
     GROUP_COORDINATOR_THREADS
@@ -145,7 +145,7 @@ config_defs! { GROUP_COORDINATORS for Broker:
 
     GROUP_SHARE_ASSIGNORS
         "group.share.assignors" List = "simple",
-        DistinctSome, Medium ReadOnly Accepted,
+        NonEmptyDistinct, Medium ReadOnly Accepted,
         "Server-side assignors for share groups.";
 
     GROUP_SHARE_DELIVERY_COUNT_LIMIT
@@ -279,7 +279,7 @@ config_defs! { GROUP_COORDINATORS for Broker:
 
     GROUP_STREAMS_ASSIGNORS
         "group.streams.assignors" List = "sticky",
-        DistinctSome, Medium ReadOnly Used,
+        NonEmptyDistinct, Medium ReadOnly Used,
         "Task assignors for streams groups; the first is the default.";
 
     GROUP_STREAMS_HEARTBEAT_INTERVAL_MS

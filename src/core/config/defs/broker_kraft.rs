@@ -22,7 +22,7 @@ config_defs! { KRAFT for Broker:
 
     CONTROLLER_LISTENER_NAMES
         "controller.listener.names" List = required,
-        DistinctSome, High ReadOnly Used,
+        NonEmptyDistinct, High ReadOnly Used,
         "Names of the controller listeners. Brokers connect to the first one.";
 
     CONTROLLER_PERFORMANCE_ALWAYS_LOG_THRESHOLD_MS
@@ -158,7 +158,7 @@ config_defs! { KRAFT for Broker:
 
     PROCESS_ROLES
         "process.roles" List = required,
-        SomeOf(&["broker", "controller"]), High ReadOnly Used,
+        NonEmptyListOf(&["broker", "controller"]), High ReadOnly Used,
         "Roles of this node: `broker`, `controller` or both.";
 
     SASL_MECHANISM_CONTROLLER_PROTOCOL

@@ -100,7 +100,7 @@ config_defs! { LOG for Broker:
 
     LOG_DIR
         "log.dir" List = "/tmp/kafka-logs",
-        DistinctSome, High ReadOnly Used,
+        NonEmptyDistinct, High ReadOnly Used,
         "Log directory if `log.dirs` is not set.";
 
     LOG_DIR_FAILURE_TIMEOUT_MS
@@ -111,7 +111,7 @@ config_defs! { LOG for Broker:
 
     LOG_DIRS
         "log.dirs" List = null,
-        DistinctSome, High ReadOnly Used,
+        NonEmptyDistinct, High ReadOnly Used,
         "Log directories, separated by commas; takes precedence over `log.dir`.";
 
     LOG_FLUSH_INTERVAL_MESSAGES

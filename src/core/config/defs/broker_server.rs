@@ -8,7 +8,7 @@ use crate::def::config_defs;
 config_defs! { SERVER for Broker:
     ADVERTISED_LISTENERS
         "advertised.listeners" List = null,
-        DistinctSome, High ReadOnly Used,
+        NonEmptyDistinct, High ReadOnly Used,
         "Addresses that the broker publishes to clients and other brokers. Each name must be one \
          of `listeners`; 0.0.0.0 is rejected.";
 
@@ -122,7 +122,7 @@ config_defs! { SERVER for Broker:
 
     LISTENERS
         "listeners" List = "PLAINTEXT://:9092",
-        DistinctSome, High PerBroker Used,
+        NonEmptyDistinct, High PerBroker Used,
         "Addresses to listen on, as `NAME://host:port`; an empty host means every interface.";
 
     MAX_CONNECTION_CREATION_RATE

@@ -102,6 +102,7 @@ mod tests {
     /// Definitions that `compat/whats-new VERSION --write` extracts from the jars of Apache Kafka.
     const KAFKA: &str = include_str!("../testdata/kafka-configs.txt");
 
+    /// Returns the columns of each definition. The file also has comments and rows for synonyms.
     fn kafka_rows() -> Vec<Vec<&'static str>> {
         KAFKA
             .lines()
@@ -121,13 +122,30 @@ mod tests {
         }
     }
 
+    fn default_text(def: &ConfigDef) -> &'static str {
+        match def.default {
+            Default::Required => "<required>",
+            Default::Null => "~",
+            Default::Value(text) => text,
+        }
+    }
+
+    fn importance_text(def: &ConfigDef) -> &'static str {
+        match def.importance {
+            Importance::High => "HIGH",
+            Importance::Medium => "MEDIUM",
+            Importance::Low => "LOW",
+        }
+    }
+
+    /// Formats the constraint of a key as Kafka's validator prints itself.
     fn valid_text(def: &ConfigDef) -> String {
         match def.valid {
             Valid::Any => "-".to_owned(),
             Valid::Distinct => "EmptyAllowed=true".to_owned(),
-            Valid::DistinctSome => "EmptyAllowed=false".to_owned(),
+            Valid::NonEmptyDistinct => "EmptyAllowed=false".to_owned(),
             Valid::ListOf(_) => format!("{} EmptyAllowed=true", def.valid),
-            Valid::SomeOf(_) => format!("{} EmptyAllowed=false", def.valid),
+            Valid::NonEmptyListOf(_) => format!("{} EmptyAllowed=false", def.valid),
             Valid::Voters | Valid::HostPorts => "non-empty list".to_owned(),
             other => other.to_string(),
         }
@@ -153,26 +171,14 @@ mod tests {
             let def = ours(scope).find(|def| def.name == name);
             let def = def.unwrap_or_else(|| panic!("{scope} key {name} is missing"));
             seen.entry(scope).or_default().push(name);
-            assert_eq!(def.kind.name(), kind, "{name}");
 
-            let our_default = match def.default {
-                Default::Required => "<required>",
-                Default::Null => "~",
-                Default::Value(text) => text,
-            };
-            assert_eq!(our_default, default, "{name}");
-
+            // Kafka's list validators end with `NullAllowed=...`, which `Valid` does not record.
             let valid = valid.split(" NullAllowed").next().unwrap_or_default();
-            let valid = valid.split("NullAllowed").next().unwrap_or_default().trim();
+
+            assert_eq!(def.kind.name(), kind, "{name}");
+            assert_eq!(default_text(def), default, "{name}");
             assert_eq!(sorted(&valid_text(def)), sorted(valid), "{name}");
-
-            let our_importance = match def.importance {
-                Importance::High => "HIGH",
-                Importance::Medium => "MEDIUM",
-                Importance::Low => "LOW",
-            };
-            assert_eq!(our_importance, importance, "{name}");
-
+            assert_eq!(importance_text(def), importance, "{name}");
             assert_eq!(def.internal, internal == "internal", "{name}");
             if mode != "-" {
                 assert_eq!(def.update_mode.name(), mode, "{name}");

@@ -1,5 +1,7 @@
 //! Keys that only Ottla has. They all start with `ottla.`. Apache Kafka ignores unknown keys, so
 //! the same `server.properties` works with both.
+//!
+//! The keys are sorted by name. `config_defs!` in [`crate::def`] describes the format of an entry.
 
 use crate::def::config_defs;
 
@@ -90,62 +92,6 @@ config_defs! { OTTLA for Broker:
         "Addresses of the web console and `/metrics`, as `host:port`. Empty disables the console. \
          If a port is in use, the broker logs a warning and starts without it.";
 
-    OTTLA_QUARANTINE_RETENTION_BYTES
-        "ottla.quarantine.retention.bytes" Long = "21474836480",
-        AtLeast(0), Low ReadOnly Used,
-        "Maximum size of the quarantine in each log directory, which keeps the segment files that \
-         repairs and recoveries have replaced. The oldest files are deleted first, and also when \
-         the disk is almost full.";
-
-    OTTLA_QUARANTINE_RETENTION_MS
-        "ottla.quarantine.retention.ms" Long = "604800000",
-        AtLeast(0), Low ReadOnly Used,
-        "Time for which the quarantine keeps a file.";
-
-    OTTLA_SCRUB_ENABLE
-        "ottla.scrub.enable" Boolean = null,
-        Any, Medium ReadOnly Used,
-        "Whether the broker regularly reads all logs from the disk to find damage. By default, it \
-         does if the cluster has more than one broker. `ottla scrub` works in either case.";
-
-    OTTLA_SCRUB_INTERVAL_MS
-        "ottla.scrub.interval.ms" Long = "604800000",
-        AtLeast(1), Low ReadOnly Used,
-        "Time between the starts of two passes of the scrubber over a log directory. A pass is \
-         spread over half of this time, but reads at least 1 MiB per second.";
-
-    OTTLA_SCRUB_IO_MAX_BYTES_PER_SECOND
-        "ottla.scrub.io.max.bytes.per.second" Long = "52428800",
-        AtLeast(65536), Low ReadOnly Used,
-        "Maximum rate at which the scrubber reads each log directory. `ottla scrub` reads at this \
-         rate.";
-
-    OTTLA_SSL_CRL_LOCATION
-        "ottla.ssl.crl.location" String = null,
-        NonEmpty, Medium ReadOnly Used,
-        "File with certificate revocation lists, in PEM or DER. Certificates of clients and other \
-         nodes then need a current list of their issuer that does not revoke them. The file is \
-         reloaded when it changes. The key can have a listener prefix.";
-
-    OTTLA_TIERED_MEMORY_BYTES
-        "ottla.tiered.memory.bytes" Long = "268435456",
-        Between(67108864, 68719476736), Low ReadOnly Used,
-        "Memory for uploads, downloaded records and indexes of remote segments. The list of remote \
-         segments is not included.";
-
-    OTTLA_TIERED_URL
-        "ottla.tiered.url" String = null,
-        NonEmpty, Medium ReadOnly Used,
-        "Enables tiered storage, and sets the place of the remote segments: `s3://bucket/prefix`, \
-         `gs://bucket/prefix`, `az://container/prefix` or `file:///path`.";
-
-    OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS
-        "ottla.unclean.recovery.timeout.ms" Long = "300000",
-        AtLeast(0), Medium ReadOnly Used,
-        "Maximum time for which the controller waits for the other replicas, after all eligible \
-         replicas of a partition have crashed and the last leader has returned. They may have \
-         records that the last leader has lost. Set it on the controllers.";
-
     OTTLA_CONSOLE_LOGIN_LISTENERS
         "ottla.console.login.listeners" List = "",
         Distinct, Low ReadOnly Used,
@@ -177,7 +123,7 @@ config_defs! { OTTLA for Broker:
 
     OTTLA_CONSOLE_OIDC_SCOPES
         "ottla.console.oidc.scopes" List = "openid",
-        DistinctSome, Low ReadOnly Used,
+        NonEmptyDistinct, Low ReadOnly Used,
         "Scopes that the console requests from the OpenID provider.";
 
     OTTLA_CONSOLE_PRINCIPAL
@@ -257,23 +203,11 @@ config_defs! { OTTLA for Broker:
          while a voter with data is down. The default is `true` in containers, which format empty \
          volumes.";
 
-    OTTLA_METRICS_LISTENERS
-        "ottla.metrics.listeners" List = "",
-        HostPorts, Medium ReadOnly Used,
-        "Addresses that serve only `/metrics`, as `host:port`, for a Prometheus on another \
-         machine. If a port is in use, the broker logs a warning and starts without it.";
-
     OTTLA_METRICS_ALLOWLIST
         "ottla.metrics.allowlist" List = "",
         Any, Low ReadOnly Used,
         "Regular expressions for the names of the `kafka_*` metrics that are served, with or \
          without the suffix `_total` or `_info`. If it is empty, all are served.";
-
-    OTTLA_METRICS_NAMES
-        "ottla.metrics.names" String = "jmx_exporter",
-        OneOf(&["jmx_exporter", "confluent", "strimzi_reporter"]), Low ReadOnly Used,
-        "Exporter whose names the metrics have, unless a scrape selects one with the parameter \
-         `names`.";
 
     OTTLA_METRICS_EXPORTER_FILE
         "ottla.metrics.exporter.file" String = "",
@@ -289,10 +223,78 @@ config_defs! { OTTLA for Broker:
          removes it from other names. With a `-javaagent` option, the default is the version of \
          its jar.";
 
+    OTTLA_METRICS_LISTENERS
+        "ottla.metrics.listeners" List = "",
+        HostPorts, Medium ReadOnly Used,
+        "Addresses that serve only `/metrics`, as `host:port`, for a Prometheus on another \
+         machine. If a port is in use, the broker logs a warning and starts without it.";
+
+    OTTLA_METRICS_NAMES
+        "ottla.metrics.names" String = "jmx_exporter",
+        OneOf(&["jmx_exporter", "confluent", "strimzi_reporter"]), Low ReadOnly Used,
+        "Exporter whose names the metrics have, unless a scrape selects one with the parameter \
+         `names`.";
+
     OTTLA_PROBE_LISTENERS
         "ottla.probe.listeners" List = "",
         HostPorts, Medium ReadOnly Used,
         "Addresses that serve the HTTP probes `/live`, `/started` and `/ready` from the start of \
          the process, as `host:port`. A broker is ready once it has been in the ISR of each of its \
          partitions, and a controller once it has caught up with the leader.";
+
+    OTTLA_QUARANTINE_RETENTION_BYTES
+        "ottla.quarantine.retention.bytes" Long = "21474836480",
+        AtLeast(0), Low ReadOnly Used,
+        "Maximum size of the quarantine in each log directory, which keeps the segment files that \
+         repairs and recoveries have replaced. The oldest files are deleted first, and also when \
+         the disk is almost full.";
+
+    OTTLA_QUARANTINE_RETENTION_MS
+        "ottla.quarantine.retention.ms" Long = "604800000",
+        AtLeast(0), Low ReadOnly Used,
+        "Time for which the quarantine keeps a file.";
+
+    OTTLA_SCRUB_ENABLE
+        "ottla.scrub.enable" Boolean = null,
+        Any, Medium ReadOnly Used,
+        "Whether the broker regularly reads all logs from the disk to find damage. By default, it \
+         does if the cluster has more than one broker. `ottla scrub` works in either case.";
+
+    OTTLA_SCRUB_INTERVAL_MS
+        "ottla.scrub.interval.ms" Long = "604800000",
+        AtLeast(1), Low ReadOnly Used,
+        "Time between the starts of two passes of the scrubber over a log directory. A pass is \
+         spread over half of this time, but reads at least 1 MiB per second.";
+
+    OTTLA_SCRUB_IO_MAX_BYTES_PER_SECOND
+        "ottla.scrub.io.max.bytes.per.second" Long = "52428800",
+        AtLeast(65536), Low ReadOnly Used,
+        "Maximum rate at which the scrubber reads each log directory. `ottla scrub` reads at this \
+         rate.";
+
+    OTTLA_SSL_CRL_LOCATION
+        "ottla.ssl.crl.location" String = null,
+        NonEmpty, Medium ReadOnly Used,
+        "File with certificate revocation lists, in PEM or DER. Certificates of clients and other \
+         nodes then need a current list of their issuer that does not revoke them. The file is \
+         reloaded when it changes. The key can have a listener prefix.";
+
+    OTTLA_TIERED_MEMORY_BYTES
+        "ottla.tiered.memory.bytes" Long = "268435456",
+        Between(67108864, 68719476736), Low ReadOnly Used,
+        "Memory for uploads, downloaded records and indexes of remote segments. The list of remote \
+         segments is not included.";
+
+    OTTLA_TIERED_URL
+        "ottla.tiered.url" String = null,
+        NonEmpty, Medium ReadOnly Used,
+        "Enables tiered storage, and sets the place of the remote segments: `s3://bucket/prefix`, \
+         `gs://bucket/prefix`, `az://container/prefix` or `file:///path`.";
+
+    OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS
+        "ottla.unclean.recovery.timeout.ms" Long = "300000",
+        AtLeast(0), Medium ReadOnly Used,
+        "Maximum time for which the controller waits for the other replicas, after all eligible \
+         replicas of a partition have crashed and the last leader has returned. They may have \
+         records that the last leader has lost. Set it on the controllers.";
 }

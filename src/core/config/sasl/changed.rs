@@ -5,13 +5,17 @@
 //! - Values with a listener prefix, including login modules, are stored and described, but never
 //!   take effect.
 //!
-//! This module calls the file, combined with the dynamic values of the first kind, the start
-//! configuration. It is validated when a value changes, because a mistake would otherwise show only
-//! after the next restart, when no client may be able to log in and revert it.
+//! The *start configuration* is the configuration with which the node would start now: the file,
+//! plus this broker's dynamic security values without a listener prefix. It is validated whenever a
+//! value changes. A mistake would otherwise show only after the next restart, when no client may be
+//! able to log in and revert it.
+//!
+//! An invalid start configuration prevents the start, with one exception. If only the dynamic
+//! `sasl.mechanism.inter.broker.protocol` is at fault, the node ignores that value, because it does
+//! not affect which clients can log in.
 
 use std::sync::Arc;
 
-use super::check;
 use crate::alter::is_cluster_listener_key;
 use crate::authorizer::{ALLOW_EVERYONE, SUPER_USERS};
 use crate::broker::BrokerConfig;
@@ -19,111 +23,96 @@ use crate::effective::EffectiveConfig;
 use crate::error::SettingError;
 use crate::listeners::Listener;
 use crate::synonyms::store_key;
-use crate::{classes, java_restrictions, keys, peer_connections, tls};
+use crate::{classes, java_restrictions, keys, peer_connections, sasl, tls};
+
+const INTER_BROKER_MECHANISM: &str = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name();
+
+/// A start configuration that has passed validation.
+struct ValidStartConfig {
+    config: Arc<BrokerConfig>,
+    /// The reason why `config` omits the dynamic inter-broker mechanism, if it does.
+    mechanism_error: Option<SettingError>,
+}
 
 impl EffectiveConfig {
-    /// Returns the validated start configuration. The error names a setting that Ottla cannot
-    /// apply.
-    ///
-    /// If the configuration is valid only without the dynamic
-    /// `sasl.mechanism.inter.broker.protocol`, that value is left out. It does not affect which
-    /// clients can log in.
-    pub fn of_logins(&self) -> Result<Arc<BrokerConfig>, SettingError> {
-        let mechanism = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name();
-        let first_error = match validated(self.start_config()) {
-            Ok(config) => return Ok(config),
-            Err(error) => error,
-        };
-
-        match validated(self.start_config_without(Some(mechanism))) {
-            Ok(config) => Ok(config),
-            // The first error blames the mechanism, which on its own would not be fatal. Report the
-            // problem that remains without the mechanism.
-            Err(second_error) if first_error.key == mechanism => Err(second_error),
-            Err(_) => Err(first_error),
-        }
+    /// Returns the start configuration, or an error that names a setting that Ottla cannot apply.
+    pub fn validated_start_config(&self) -> Result<Arc<BrokerConfig>, SettingError> {
+        Ok(self.choose_start_config()?.config)
     }
 
-    /// Returns why [`Self::of_logins`] ignores the dynamic `sasl.mechanism.inter.broker.protocol`,
-    /// if it does.
+    /// Returns why [`Self::validated_start_config`] ignores the dynamic
+    /// `sasl.mechanism.inter.broker.protocol`, if it does.
     pub fn ignored_inter_broker_mechanism(&self) -> Option<SettingError> {
-        let error = validated(self.start_config()).err()?;
-        self.of_logins().is_ok().then_some(error)
+        self.choose_start_config().ok()?.mechanism_error
     }
 
-    /// Like [`Self::of_logins`], without validation.
-    pub(crate) fn start_config(&self) -> Arc<BrokerConfig> {
-        self.start_config_without(None)
-    }
+    /// Tries all dynamic security values first, and then all except the inter-broker mechanism.
+    fn choose_start_config(&self) -> Result<ValidStartConfig, SettingError> {
+        let mut values = self.dynamic_security_values();
 
-    /// Builds the start configuration, without the dynamic value of the key `ignored`.
-    fn start_config_without(&self, ignored: Option<&str>) -> Arc<BrokerConfig> {
-        let applies = |key: &str| {
-            let is_security = key.starts_with("ssl.")
-                || key.starts_with("sasl.")
-                || key == keys::PRINCIPAL_BUILDER_CLASS.name();
-            is_security && ignored != Some(key)
+        let config = self.file_with(&values);
+        let Err(error_with_mechanism) = check_start_config(&config) else {
+            return Ok(ValidStartConfig {
+                config,
+                mechanism_error: None,
+            });
         };
-        let values: Vec<_> = self
-            .broker_pairs()
-            .filter(|(key, _)| applies(key))
-            .collect();
+
+        values.retain(|(key, _)| *key != INTER_BROKER_MECHANISM);
+        let config = self.file_with(&values);
+        let Err(error_without_mechanism) = check_start_config(&config) else {
+            return Ok(ValidStartConfig {
+                config,
+                mechanism_error: Some(error_with_mechanism),
+            });
+        };
+
+        // Both attempts have failed. The mechanism alone never prevents the start, so the error
+        // must name one of the other settings.
+        if error_with_mechanism.key == INTER_BROKER_MECHANISM {
+            Err(error_without_mechanism)
+        } else {
+            Err(error_with_mechanism)
+        }
+    }
+
+    /// Returns the start configuration with all dynamic security values, without validating it.
+    pub(crate) fn start_config(&self) -> Arc<BrokerConfig> {
+        self.file_with(&self.dynamic_security_values())
+    }
+
+    /// Returns this broker's dynamic values that take effect at the next start, with their keys.
+    fn dynamic_security_values(&self) -> Vec<(&str, &str)> {
+        self.broker_pairs()
+            .filter(|(key, _)| takes_effect_at_start(key))
+            .collect()
+    }
+
+    /// Returns the configuration of the file, with these dynamic values in place of its own.
+    fn file_with(&self, dynamic_values: &[(&str, &str)]) -> Arc<BrokerConfig> {
+        let file = Arc::clone(self.node());
         // A dedicated controller has no broker listener to which the values could apply.
-        if values.is_empty() || !self.node().is_broker {
-            return self.node().clone();
+        if dynamic_values.is_empty() || !file.is_broker {
+            return file;
         }
 
-        let mut config = self.node().with(&values);
-        config.without_dynamic = Some(self.node().clone());
+        let mut config = file.with(dynamic_values);
+        config.file_config = Some(file);
         Arc::new(config)
     }
 
     /// Returns the dynamic keys for listeners and authorization that differ from the file, but
     /// never take effect.
     pub fn keys_without_effect(&self) -> Vec<&str> {
-        self.cluster_pairs()
-            .chain(self.broker_pairs())
-            .filter(|(key, value)| self.node().raw_value(key) != Some(value))
-            .map(|(key, _)| key)
-            .filter(|key| never_takes_effect(key))
-            .collect()
-    }
-}
+        let mut ineffective_keys = Vec::new();
+        for (key, value) in self.cluster_pairs().chain(self.broker_pairs()) {
+            let differs_from_file = self.node().raw_value(key) != Some(value);
+            if differs_from_file && never_takes_effect(key) {
+                ineffective_keys.push(key);
+            }
+        }
 
-/// Returns whether a dynamic key of a listener or of the authorizer has no effect. The only dynamic
-/// listener keys that take effect are key stores, trust stores and connection limits.
-/// `num.network.threads` is not reported either, although Ottla does not use it.
-fn never_takes_effect(key: &str) -> bool {
-    let Some(rest) = key.strip_prefix("listener.name.") else {
-        return key == SUPER_USERS || key == ALLOW_EVERYONE;
-    };
-
-    // The name of the listener can contain dots, so the general key can start after any dot.
-    let is_limit = rest
-        .match_indices('.')
-        .filter_map(|(dot, _)| rest.get(dot + 1..))
-        .any(is_cluster_listener_key);
-    let is_store = store_key(key).is_some();
-
-    !is_store && !is_limit
-}
-
-/// Checks the security settings of a start configuration. Without dynamic values it equals the
-/// file, which was checked when it was loaded.
-fn validated(config: Arc<BrokerConfig>) -> Result<Arc<BrokerConfig>, SettingError> {
-    if config.without_dynamic.is_none() {
-        return Ok(config);
-    }
-
-    let mut problems = check(&config).problems;
-    problems.extend(tls::check(&config).problems);
-    problems.extend(classes::problems(&config));
-    problems.extend(java_restrictions::problems(&config));
-    problems.extend(peer_connections::problems(&config));
-
-    match problems.into_iter().next() {
-        Some(error) => Err(config.locate(error)),
-        None => Ok(config),
+        ineffective_keys
     }
 }
 
@@ -131,11 +120,67 @@ impl BrokerConfig {
     /// Returns the configuration from which to read the security settings of a listener. Dynamic
     /// values apply only to broker listeners, so a controller listener uses the file alone.
     pub(crate) fn for_listener(&self, listener: &Listener) -> &Self {
-        match &self.without_dynamic {
+        match &self.file_config {
             Some(file) if listener.is_controller => file,
             _ => self,
         }
     }
+
+    /// Returns whether this is a start configuration that adds dynamic values to the file.
+    fn has_dynamic_security_values(&self) -> bool {
+        self.file_config.is_some()
+    }
+}
+
+/// Checks the security settings of a start configuration, and returns the first problem.
+fn check_start_config(config: &BrokerConfig) -> Result<(), SettingError> {
+    // The file alone was checked when it was loaded.
+    if !config.has_dynamic_security_values() {
+        return Ok(());
+    }
+
+    let mut problems = sasl::check(config).problems;
+    problems.extend(tls::check(config).problems);
+    problems.extend(classes::problems(config));
+    problems.extend(java_restrictions::problems(config));
+    problems.extend(peer_connections::problems(config));
+
+    match problems.into_iter().next() {
+        Some(error) => Err(config.locate(error)),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether the key is a security key without a listener prefix.
+fn takes_effect_at_start(key: &str) -> bool {
+    key.starts_with("ssl.")
+        || key.starts_with("sasl.")
+        || key == keys::PRINCIPAL_BUILDER_CLASS.name()
+}
+
+/// Returns whether the key belongs to a listener or to the authorizer, and is read only from the
+/// file.
+fn never_takes_effect(key: &str) -> bool {
+    let Some(listener_and_key) = key.strip_prefix("listener.name.") else {
+        return key == SUPER_USERS || key == ALLOW_EVERYONE;
+    };
+
+    let can_change_at_runtime = store_key(key).is_some() || is_network_limit(listener_and_key);
+    !can_change_at_runtime
+}
+
+/// Returns whether `<listener>.<key>` limits the connections or the network threads of a listener.
+fn is_network_limit(listener_and_key: &str) -> bool {
+    // The name of the listener can contain dots, so the key can start after any dot.
+    let mut rest = listener_and_key;
+    while let Some((_, after_dot)) = rest.split_once('.') {
+        if is_cluster_listener_key(after_dot) {
+            return true;
+        }
+        rest = after_dot;
+    }
+
+    false
 }
 
 #[cfg(test)]
@@ -169,7 +214,8 @@ mod tests {
         let node = Arc::new(BrokerConfig::load(&source).unwrap());
 
         let mechanisms = |own: &[(&str, &str)]| {
-            let config = EffectiveConfig::new(node.clone(), [], own.iter().copied()).of_logins()?;
+            let effective = EffectiveConfig::new(node.clone(), [], own.iter().copied());
+            let config = effective.validated_start_config()?;
             let offers = config
                 .sasl(config.listeners.by_name("SAFE").unwrap())
                 .mechanisms;

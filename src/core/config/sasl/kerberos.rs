@@ -2,6 +2,18 @@
 //! `Krb5LoginModule`, and the rules that map client principals to names. A server does not contact
 //! a key distribution center (KDC), so it only uses a few settings of `krb5.conf`, and the file is
 //! optional. The KDC addresses in it are only needed for logging in to other nodes.
+//!
+//! `krb5.conf` is read in two passes. `Krb5Files` first joins it with the files that it includes.
+//! `Krb5Parser` then extracts the relevant values from the joined text:
+//!
+//! ```text
+//! [libdefaults]
+//!     default_realm = EXAMPLE.COM
+//! [realms]
+//!     EXAMPLE.COM = {
+//!         kdc = kdc.example.com:88
+//!     }
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -33,7 +45,8 @@ pub struct KerberosSettings {
     pub keytab: PathBuf,
     /// Including the realm.
     pub principal: String,
-    /// `sasl.kerberos.principal.to.local.rules`, with the key that sets it.
+    /// The full name of the key that sets `sasl.kerberos.principal.to.local.rules`, for error
+    /// messages, and the rules themselves.
     pub rules: (String, Vec<String>),
     pub default_realm: String,
     pub clock_skew_ms: i64,
@@ -65,7 +78,7 @@ pub(crate) fn client_settings(
         keytab,
         principal,
         ..
-    } = reader.try_kerberos(options.as_ref())?;
+    } = reader.principal_settings(options.as_ref())?;
 
     let realm = principal.rsplit_once('@').map_or("", |(_, realm)| realm);
     let kdcs: Vec<Address> = Krb5Conf::of(&reader)?
@@ -98,19 +111,34 @@ impl Reader<'_> {
         options: Option<&Options>,
         findings: &mut Findings,
     ) -> Option<KerberosSettings> {
-        // The service name is only used by clients. It is still required here, because Apache Kafka
-        // does not start without it and the same file must remain valid for Kafka.
-        match (self.try_kerberos(options), self.service_name(options)) {
-            (Ok(settings), Ok(_)) => Some(settings),
-            (Err(problem), _) | (_, Err(problem)) => {
+        match self.kerberos_server_settings(options) {
+            Ok(settings) => Some(settings),
+            Err(problem) => {
                 findings.problems.push(problem);
                 None
             }
         }
     }
 
-    /// Combines the options of the login module with `krb5.conf`.
-    fn try_kerberos(&self, options: Option<&Options>) -> Result<KerberosSettings, SettingError> {
+    fn kerberos_server_settings(
+        &self,
+        options: Option<&Options>,
+    ) -> Result<KerberosSettings, SettingError> {
+        let settings = self.principal_settings(options)?;
+
+        // The service name is only used by clients. It is still required here, because Apache Kafka
+        // does not start without it and the same file must remain valid for Kafka.
+        self.service_name(options)?;
+
+        Ok(settings)
+    }
+
+    /// Reads the principal and its keytab from the login module, and completes them from
+    /// `krb5.conf`.
+    fn principal_settings(
+        &self,
+        options: Option<&Options>,
+    ) -> Result<KerberosSettings, SettingError> {
         let key = self.key(GSSAPI, keys::SASL_JAAS_CONFIG);
         let Some(options) = options else {
             let why = format!(
@@ -229,9 +257,9 @@ impl Krb5Conf {
         files.add_file(path)?;
         let mut settings = Self::parse(&files.text);
 
-        // Java ignores an invalid configuration and uses its defaults. A larger clock skew from
-        // such a file would accept tickets that Apache Kafka refuses.
-        if files.is_invalid {
+        // If Java rejects the files, Apache Kafka runs with the default clock skew. Ottla limits
+        // the skew to that default, so that it accepts no tickets that Apache Kafka would refuse.
+        if files.is_rejected_by_java {
             settings.clock_skew_s = settings
                 .clock_skew_s
                 .map(|seconds| seconds.min(CLOCK_SKEW_S));
@@ -282,24 +310,30 @@ impl<'a> Krb5Parser<'a> {
             return;
         }
 
+        // A line such as `EXAMPLE.COM = {` both opens a block and is an entry.
+        self.update_position(line);
+        let Some((key, value)) = line.split_once('=') else {
+            return;
+        };
+
+        match self.section.as_str() {
+            "libdefaults" if !self.is_within_braces => self.add_default(key.trim(), value.trim()),
+            "realms" => self.add_realm_entry(key.trim(), value.trim()),
+            _ => {}
+        }
+    }
+
+    /// Follows the section headers and the braces.
+    fn update_position(&mut self, line: &str) {
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             self.section = name.trim().to_lowercase();
             self.is_within_braces = false;
         }
+
         if line.ends_with('{') {
             self.is_within_braces = true;
         } else if line.ends_with('}') {
             self.is_within_braces = false;
-        }
-
-        if let Some((key, value)) = line.split_once('=') {
-            match self.section.as_str() {
-                "libdefaults" if !self.is_within_braces => {
-                    self.add_default(key.trim(), value.trim())
-                }
-                "realms" => self.add_realm_entry(key.trim(), value.trim()),
-                _ => {}
-            }
         }
     }
 
@@ -326,8 +360,8 @@ impl<'a> Krb5Parser<'a> {
 struct Krb5Files {
     text: String,
     visited: BTreeSet<PathBuf>,
-    /// Whether a file is not in UTF-8, or is included twice.
-    is_invalid: bool,
+    /// Java ignores the whole configuration if a file is not in UTF-8, or is included twice.
+    is_rejected_by_java: bool,
 }
 
 impl Krb5Files {
@@ -335,12 +369,12 @@ impl Krb5Files {
         // Reading each file only once also ends a cycle of includes.
         let is_new = self.visited.insert(path.to_owned());
         if !is_new {
-            self.is_invalid = true;
+            self.is_rejected_by_java = true;
             return Ok(());
         }
 
         let bytes = read_bounded(path).map_err(|error| unreadable(path, &error))?;
-        self.is_invalid |= std::str::from_utf8(&bytes).is_err();
+        self.is_rejected_by_java |= std::str::from_utf8(&bytes).is_err();
 
         let text = String::from_utf8_lossy(&bytes);
         let mut section_header = "";

@@ -5,6 +5,10 @@
 //! location of the stores; it does not open them. The settings for connections to other nodes are
 //! in [`client`].
 //!
+//! A listener gets its settings from [`EffectiveConfig::tls`] when it starts, and from
+//! [`EffectiveConfig::reloaded_tls`] when its stores change. `check` validates the settings when
+//! the configuration is loaded. All three parse the keys with `Reader`.
+//!
 //! Revocation lists are Ottla's own addition: the file in `ottla.ssl.crl.location` lists the
 //! certificates of clients and nodes that are no longer accepted.
 
@@ -144,6 +148,104 @@ const VERSIONS: Key<Vec<String>> = keys::SSL_ENABLED_PROTOCOLS;
 const SUITES: Key<Vec<String>> = keys::SSL_CIPHER_SUITES;
 const CLIENT_AUTH: Key<String> = keys::SSL_CLIENT_AUTH;
 
+const PEM: &str = "PEM";
+
+/// Keys that define the location of a store.
+struct StoreKeys {
+    kind: Key<String>,
+    location: Key<Option<String>>,
+    password: Key<Option<String>>,
+    needs_password: bool,
+}
+
+const KEYSTORE: StoreKeys = StoreKeys {
+    kind: keys::SSL_KEYSTORE_TYPE,
+    location: keys::SSL_KEYSTORE_LOCATION,
+    password: keys::SSL_KEYSTORE_PASSWORD,
+    needs_password: true,
+};
+const TRUSTSTORE: StoreKeys = StoreKeys {
+    kind: keys::SSL_TRUSTSTORE_TYPE,
+    location: keys::SSL_TRUSTSTORE_LOCATION,
+    password: keys::SSL_TRUSTSTORE_PASSWORD,
+    needs_password: false,
+};
+
+impl BrokerConfig {
+    /// Returns the `ssl.client.auth` of a listener, even if its other TLS settings are invalid.
+    pub fn tls_client_auth(&self, listener: &Listener) -> ClientAuth {
+        let config = self.for_listener(listener);
+        let lookup = &|key: &str| config.raw_value(key);
+        Reader { lookup, listener }.client_auth()
+    }
+}
+
+impl EffectiveConfig {
+    /// Returns the dynamic settings for the stores of the listeners that `prefix` selects, with the
+    /// secrets from config providers. Blocks.
+    pub(super) fn dynamic_tls(
+        &self,
+        prefix: &str,
+    ) -> impl Iterator<Item = Result<(&str, String), SettingError>> {
+        self.broker_pairs()
+            .filter(move |(key, _)| key.starts_with(prefix) && store_key(key).is_some())
+            .map(|(key, value)| Ok((key, resolve_tls_secret(self.node(), key, value)?)))
+    }
+
+    /// Returns the TLS settings with which a listener starts. Blocks if they refer to a config
+    /// provider.
+    pub fn tls(&self, listener: &Listener) -> Result<TlsSettings, SettingError> {
+        // The start configuration is the file with the dynamic values that take effect only at a
+        // restart.
+        self.tls_with_dynamic_stores(self.start_config().for_listener(listener), listener)
+    }
+
+    /// Returns the settings of a running listener with the current stores. As in Kafka, nothing
+    /// else changes at runtime.
+    pub fn reloaded_tls(
+        &self,
+        listener: &Listener,
+        running: &TlsSettings,
+    ) -> Result<TlsSettings, SettingError> {
+        let current = self.tls_with_dynamic_stores(self.node(), listener)?;
+        Ok(TlsSettings {
+            keystore: current.keystore,
+            key_password: current.key_password,
+            truststore: current.truststore,
+            ..running.clone()
+        })
+    }
+
+    /// Reads the settings of a listener from `config`, with the dynamic stores in place of the
+    /// configured ones.
+    fn tls_with_dynamic_stores(
+        &self,
+        config: &BrokerConfig,
+        listener: &Listener,
+    ) -> Result<TlsSettings, SettingError> {
+        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
+        let stores: BTreeMap<_, _> = self.dynamic_tls(&prefix).collect::<Result<_, _>>()?;
+        let lookup = &|key: &str| {
+            stores
+                .get(key)
+                .map(String::as_str)
+                .or_else(|| config.raw_value(key))
+        };
+
+        let mut settings = Reader { lookup, listener }.settings()?;
+        settings.truststore = settings.truststore.or_else(|| config.java.truststore());
+        Ok(settings)
+    }
+
+    /// Adds the source of the value to an error in the TLS settings of a listener, and the listener
+    /// prefix to its key if the listener has its own value.
+    pub fn locate_tls(&self, listener: &Listener, error: SettingError) -> SettingError {
+        let lookup = &|key: &str| self.text(key);
+        let error = Reader { lookup, listener }.with_effective_key(error);
+        self.node().locate(error)
+    }
+}
+
 /// Validates the settings of all TLS listeners.
 pub(super) fn check(config: &BrokerConfig) -> Findings {
     let mut findings = Findings::default();
@@ -188,55 +290,17 @@ fn verification_warnings(
     warnings
 }
 
-fn tls_listeners(config: &BrokerConfig) -> impl Iterator<Item = &Listener> {
-    config
-        .listeners
-        .all
-        .iter()
-        .filter(|listener| listener.protocol.has_tls())
+fn missing_truststore_warning(listener: &Listener) -> SettingError {
+    let why = format!(
+        "not set, so listener {} accepts client certificates of every certificate authority of \
+         the operating system",
+        listener.name
+    );
+    SettingError::new(TRUSTSTORE.location, why)
 }
 
-/// Returns the name of a listener that verifies certificates without revocation lists.
-pub(super) fn listener_without_revocation(config: &BrokerConfig) -> Option<String> {
-    verifying_listeners(config)
-        .into_iter()
-        .find(|listener| listener.revocation_lists.is_none())
-        .map(|listener| listener.name)
-}
-
-/// A listener that verifies certificates of clients or other nodes.
-struct VerifyingListener {
-    name: String,
-    revocation_lists: Option<PathBuf>,
-}
-
-fn verifying_listeners(config: &BrokerConfig) -> Vec<VerifyingListener> {
-    // A broker verifies the certificates of controllers without having their listener.
-    let to_controllers = config.controller_link().ok().map(|link| link.listener);
-
-    let mut verifying = Vec::new();
-    for listener in config.listeners.all.iter().chain(&to_controllers) {
-        if !listener.protocol.has_tls() {
-            continue;
-        }
-
-        let config = config.for_listener(listener);
-        let lookup = &|key: &str| config.raw_value(key);
-        let reader = Reader { lookup, listener };
-        let is_between_nodes =
-            listener.is_controller || listener.name == config.listeners.inter_broker;
-        if is_between_nodes || reader.client_auth() != ClientAuth::None {
-            verifying.push(VerifyingListener {
-                name: listener.name.clone(),
-                revocation_lists: reader.revocation_lists(),
-            });
-        }
-    }
-
-    verifying
-}
-
-/// Returns a warning if no listener applies the revocation lists of this one.
+/// Warns if the listener has a file of revocation lists that has no effect. The file can be shared,
+/// so it has an effect if any listener verifies certificates with it.
 fn unused_lists_warning(
     config: &BrokerConfig,
     listener: &Listener,
@@ -271,88 +335,54 @@ pub(super) fn requires_certificates(config: &BrokerConfig, listener: &Listener) 
     listener.protocol.has_tls() && Reader { lookup, listener }.client_auth() == ClientAuth::Required
 }
 
-fn missing_truststore_warning(listener: &Listener) -> SettingError {
-    let why = format!(
-        "not set, so listener {} accepts client certificates of every certificate authority of \
-         the operating system",
-        listener.name
-    );
-    SettingError::new(TRUSTSTORE.location, why)
+fn tls_listeners(config: &BrokerConfig) -> impl Iterator<Item = &Listener> {
+    config
+        .listeners
+        .all
+        .iter()
+        .filter(|listener| listener.protocol.has_tls())
 }
 
-impl BrokerConfig {
-    /// Returns the `ssl.client.auth` of a listener, even if its other TLS settings are invalid.
-    pub fn tls_client_auth(&self, listener: &Listener) -> ClientAuth {
-        let config = self.for_listener(listener);
+/// Returns the name of a listener that verifies certificates without revocation lists.
+pub(super) fn listener_without_revocation(config: &BrokerConfig) -> Option<String> {
+    verifying_listeners(config)
+        .into_iter()
+        .find(|listener| listener.revocation_lists.is_none())
+        .map(|listener| listener.name)
+}
+
+/// A listener that verifies certificates of clients or other nodes.
+struct VerifyingListener {
+    name: String,
+    revocation_lists: Option<PathBuf>,
+}
+
+/// Returns the TLS listeners that request client certificates or connect the nodes.
+fn verifying_listeners(config: &BrokerConfig) -> Vec<VerifyingListener> {
+    // A broker does not bind the controller listener, but it verifies the certificates of the
+    // controllers when it connects to that listener.
+    let to_controllers = config.controller_link().ok().map(|link| link.listener);
+
+    let mut verifying = Vec::new();
+    for listener in config.listeners.all.iter().chain(&to_controllers) {
+        if !listener.protocol.has_tls() {
+            continue;
+        }
+
+        let config = config.for_listener(listener);
         let lookup = &|key: &str| config.raw_value(key);
-        Reader { lookup, listener }.client_auth()
-    }
-}
-
-impl EffectiveConfig {
-    /// Returns the dynamic settings for the stores of the listeners that `prefix` selects, with the
-    /// secrets from config providers. Blocks.
-    pub(super) fn dynamic_tls(
-        &self,
-        prefix: &str,
-    ) -> impl Iterator<Item = Result<(&str, String), SettingError>> {
-        self.broker_pairs()
-            .filter(move |(key, _)| key.starts_with(prefix) && store_key(key).is_some())
-            .map(|(key, value)| Ok((key, resolve_tls_secret(self.node(), key, value)?)))
+        let reader = Reader { lookup, listener };
+        let is_between_nodes =
+            listener.is_controller || listener.name == config.listeners.inter_broker;
+        if is_between_nodes || reader.client_auth() != ClientAuth::None {
+            verifying.push(VerifyingListener {
+                name: listener.name.clone(),
+                revocation_lists: reader.revocation_lists(),
+            });
+        }
     }
 
-    /// Returns the TLS settings with which a listener starts. Blocks if they refer to a config
-    /// provider.
-    pub fn tls(&self, listener: &Listener) -> Result<TlsSettings, SettingError> {
-        // The start configuration is the file with the dynamic values that take effect only at a
-        // restart.
-        self.tls_of(self.start_config().for_listener(listener), listener)
-    }
-
-    /// Returns the settings of a running listener with the current stores. As in Kafka, nothing
-    /// else changes at runtime.
-    pub fn reloaded_tls(
-        &self,
-        listener: &Listener,
-        running: &TlsSettings,
-    ) -> Result<TlsSettings, SettingError> {
-        let current = self.tls_of(self.node(), listener)?;
-        Ok(TlsSettings {
-            keystore: current.keystore,
-            key_password: current.key_password,
-            truststore: current.truststore,
-            ..running.clone()
-        })
-    }
-
-    /// Reads the settings of a listener from `config`, with the dynamic stores in place of the
-    /// configured ones.
-    fn tls_of(
-        &self,
-        config: &BrokerConfig,
-        listener: &Listener,
-    ) -> Result<TlsSettings, SettingError> {
-        let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
-        let stores: BTreeMap<_, _> = self.dynamic_tls(&prefix).collect::<Result<_, _>>()?;
-        let lookup = &|key: &str| {
-            stores
-                .get(key)
-                .map(String::as_str)
-                .or_else(|| config.raw_value(key))
-        };
-
-        let mut settings = Reader { lookup, listener }.settings()?;
-        settings.truststore = settings.truststore.or_else(|| config.java.truststore());
-        Ok(settings)
-    }
-
-    /// Adds the source of the value to an error in the TLS settings of a listener, and the listener
-    /// prefix to its key if the listener has its own value.
-    pub fn locate_tls(&self, listener: &Listener, error: SettingError) -> SettingError {
-        let lookup = &|key: &str| self.text(key);
-        let error = Reader { lookup, listener }.with_effective_key(error);
-        self.node().locate(error)
-    }
+    verifying
 }
 
 /// Reads the TLS settings of one listener, for a server or for a [`client`].
@@ -372,7 +402,7 @@ impl Reader<'_> {
         // An empty location, as from an undefined template variable, would otherwise fall back to
         // the default certificate authorities and admit every client that has a certificate from
         // them.
-        let has_empty_location = truststore.is_none() && self.get(TRUSTSTORE.location).is_some();
+        let has_empty_location = self.get(TRUSTSTORE.location).as_deref() == Some("");
         if client_auth != ClientAuth::None && has_empty_location {
             let why =
                 "the value is empty; name the file with the certificate authorities of the clients";
@@ -671,29 +701,6 @@ impl Settings for Reader<'_> {
         parse_value(def, text).ok()
     }
 }
-
-const PEM: &str = "PEM";
-
-/// Keys that define the location of a store.
-struct StoreKeys {
-    kind: Key<String>,
-    location: Key<Option<String>>,
-    password: Key<Option<String>>,
-    needs_password: bool,
-}
-
-const KEYSTORE: StoreKeys = StoreKeys {
-    kind: keys::SSL_KEYSTORE_TYPE,
-    location: keys::SSL_KEYSTORE_LOCATION,
-    password: keys::SSL_KEYSTORE_PASSWORD,
-    needs_password: true,
-};
-const TRUSTSTORE: StoreKeys = StoreKeys {
-    kind: keys::SSL_TRUSTSTORE_TYPE,
-    location: keys::SSL_TRUSTSTORE_LOCATION,
-    password: keys::SSL_TRUSTSTORE_PASSWORD,
-    needs_password: false,
-};
 
 fn is_old(name: &str) -> bool {
     OLD_VERSIONS.contains(&name)

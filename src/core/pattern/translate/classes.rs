@@ -67,7 +67,10 @@ impl Translator<'_> {
     /// Translates a character. With the flag `i`, a letter becomes the class of its cases.
     pub(super) fn literal(&self, c: char) -> String {
         let content = self.range(c, c);
-        if content == escaped(c) {
+
+        // The content is longer than the escaped character if it has other cases, or is a colon.
+        let is_single_character = content == escaped(c);
+        if is_single_character {
             content
         } else {
             format!("[{content}]")
@@ -217,7 +220,7 @@ impl Translator<'_> {
             None => return Err(BAD_RANGE),
         };
 
-        Ok(class(content, is_negated))
+        Ok(bracketed(content, is_negated))
     }
 
     /// Returns the characters of `\w`.
@@ -245,7 +248,7 @@ impl Translator<'_> {
             _ => return None,
         };
 
-        Some(class(content, letter.is_ascii_uppercase()))
+        Some(bracketed(content, letter.is_ascii_uppercase()))
     }
 
     /// Translates the `L` or `{name}` after `\p` or `\P`.
@@ -277,17 +280,18 @@ impl Translator<'_> {
             "Any" => r"\p{Any}".to_owned(),
             script => format!(r"\p{{sc={script}}}"),
         };
-        Ok(class(self.with_other_case(&content), is_negated))
+        Ok(bracketed(self.with_other_case(&content), is_negated))
     }
 
     /// Returns the content of Java's `\p{name}`: a POSIX class, a method of `Character`, a script,
     /// a category or a binary property.
     fn java_property(&self, name: &str) -> Result<String, PatternError> {
         // The prefix `Is` selects the Unicode version of a POSIX class, as the flag `U` does.
-        let unicode_name = name.strip_prefix("Is");
-        let posix_name = unicode_name.unwrap_or(name);
-        if let Some(&(_, ascii, unicode)) = POSIX.iter().find(|(name, ..)| *name == posix_name) {
-            let is_unicode = self.flags.unicode_classes || unicode_name.is_some();
+        let has_is_prefix = name.starts_with("Is");
+        let bare_name = name.strip_prefix("Is").unwrap_or(name);
+        let posix = POSIX.iter().find(|(java_name, ..)| *java_name == bare_name);
+        if let Some(&(_, ascii, unicode)) = posix {
+            let is_unicode = self.flags.unicode_classes || has_is_prefix;
             let content = if is_unicode { unicode } else { ascii };
             return Ok(content.to_owned());
         }
@@ -296,10 +300,11 @@ impl Translator<'_> {
             return Ok(content.to_owned());
         }
 
-        match (name.split_once('='), unicode_name) {
-            (Some(("sc" | "script", script)), _) => Ok(format!(r"\p{{sc={script}}}")),
-            (Some(("gc" | "general_category", category)), _) => Ok(format!(r"\p{{{category}}}")),
-            (None, Some(property)) => Ok(format!(r"\p{{{property}}}")),
+        match name.split_once('=') {
+            Some(("sc" | "script", script)) => Ok(format!(r"\p{{sc={script}}}")),
+            Some(("gc" | "general_category", category)) => Ok(format!(r"\p{{{category}}}")),
+            // Names such as `IsLatin` have no prefix in Rust's libraries.
+            None if has_is_prefix => Ok(format!(r"\p{{{bare_name}}}")),
             _ => Err(Unsupported(format!(r"\p{{{name}}}"))),
         }
     }
@@ -319,7 +324,8 @@ impl Translator<'_> {
     }
 }
 
-fn class(content: &str, is_negated: bool) -> String {
+/// Returns the class with this content.
+fn bracketed(content: &str, is_negated: bool) -> String {
     format!("[{}{content}]", if is_negated { "^" } else { "" })
 }
 

@@ -90,8 +90,8 @@ const fn bit(operation: Operation) -> Operations {
     1 << operation as i8
 }
 
-/// Returns the operations that a DENY for `operation` covers.
-fn denied(operation: i8) -> Operations {
+/// Returns the operations that the code in an ACL stands for: one operation, or all of them.
+fn named_operations(operation: i8) -> Operations {
     if operation == OPERATION_ALL {
         return Operations::MAX;
     }
@@ -105,14 +105,13 @@ fn denied(operation: i8) -> Operations {
 }
 
 /// Returns the operations that an ALLOW for `operation` covers, including implied ones.
-fn allowed(operation: i8) -> Operations {
+fn allowed_operations(operation: i8) -> Operations {
     const IMPLY_DESCRIBE: Operations = bit(Operation::Read)
         | bit(Operation::Write)
         | bit(Operation::Delete)
         | bit(Operation::Alter);
 
-    // A DENY implies nothing, so `denied` returns just the operations that the ACL names.
-    let mut operations = denied(operation);
+    let mut operations = named_operations(operation);
     if operations & IMPLY_DESCRIBE != 0 {
         operations |= bit(Operation::Describe);
     }
@@ -142,8 +141,9 @@ impl<'a> Acl<'a> {
         let hosts = Hosts::parse(self.host)?;
 
         let (allows, denies) = match self.permission_type {
-            PERMISSION_ALLOW => (allowed(self.operation), 0),
-            _ => (0, denied(self.operation)),
+            PERMISSION_ALLOW => (allowed_operations(self.operation), 0),
+            // A DENY implies no further operations.
+            _ => (0, named_operations(self.operation)),
         };
         let rule = Rule {
             is_prefix: self.pattern_type == PATTERN_PREFIXED,
@@ -307,22 +307,26 @@ impl Acls {
                 .flat_map(|patterns| patterns.of_type(resource))
                 .filter(|(_, rule)| rule.applies_to(client))
         };
-        let matches_all_names =
-            |name: &str, rule: &Rule| name == patterns::ANY_NAME && !rule.is_prefix;
 
-        let are_all_names_denied =
-            rules().any(|(name, rule)| rule.denies_any(requested) && matches_all_names(name, rule));
-        if are_all_names_denied {
-            return false;
+        for (name, rule) in rules() {
+            if rule.denies_any(requested) && matches_all_names(name, rule) {
+                return false;
+            }
         }
 
-        // An ALLOW for `*` needs no further check: only a DENY for `*` could cover all its names.
-        rules()
-            .filter(|(_, rule)| rule.allows_any(requested))
-            .any(|(name, rule)| {
-                matches_all_names(name, rule)
-                    || !self.is_overruled(client, requested, resource, name, rule.is_prefix)
-            })
+        for (name, rule) in rules() {
+            if !rule.allows_any(requested) {
+                continue;
+            }
+            // Only a DENY for `*` could cover an ALLOW for `*`, and there is none.
+            if matches_all_names(name, rule) {
+                return true;
+            }
+            if !self.is_overruled(client, requested, resource, name, rule) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns whether a DENY covers every name that an ALLOW with the pattern `name` covers.
@@ -336,12 +340,18 @@ impl Acls {
         requested: Operations,
         resource: Resource,
         name: &str,
-        is_prefix: bool,
+        allow: &Rule,
     ) -> bool {
-        self.patterns_of(client)
+        let mut denials = self
+            .patterns_of(client)
             .flat_map(|patterns| patterns.matching(resource, name))
-            .filter(|rule| rule.applies_to(client) && rule.denies_any(requested))
-            .any(|deny| deny.is_prefix || !is_prefix)
+            .filter(|rule| rule.applies_to(client) && rule.denies_any(requested));
+
+        if allow.is_prefix {
+            denials.any(|deny| deny.is_prefix)
+        } else {
+            denials.next().is_some()
+        }
     }
 
     /// Returns the patterns of the client's principal and those of `User:*`.
@@ -352,6 +362,11 @@ impl Acls {
             .chain([&self.wildcard])
             .map(|patterns| &**patterns)
     }
+}
+
+/// Returns whether the rule belongs to the literal pattern `*`.
+fn matches_all_names(name: &str, rule: &Rule) -> bool {
+    name == patterns::ANY_NAME && !rule.is_prefix
 }
 
 /// Indexes the ACLs of each principal, including `User:*`.

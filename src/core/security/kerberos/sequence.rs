@@ -14,11 +14,18 @@ use der::{Decode, Reader, TagMode, TagNumber};
 ///     [1?] key_version: Option<i64>,
 /// }
 /// ```
+///
+/// The first rule generates each struct, with methods that decode and encode its fields in order.
+/// It captures the question mark of a field as `$optional`, and passes it to the internal rules
+/// `@decode` and `@field`. Each of these has one form for required and one for optional fields.
 macro_rules! sequence {
     ($(
         $(#[$attribute:meta])*
         pub struct $name:ident $(<$lifetime:lifetime>)? {
-            $($(#[$comment:meta])* [$tag:literal $($optional:tt)?] $field:ident: $type:ty,)*
+            $(
+                $(#[$comment:meta])*
+                [$tag:literal $($optional:tt)?] $field:ident: $type:ty,
+            )*
         }
     )*) => {$(
         $(#[$attribute])*
@@ -47,10 +54,10 @@ macro_rules! sequence {
             fn value_len(&self) -> der::Result<der::Length> {
                 use super::sequence::tagged;
 
-                let len = der::Length::ZERO;
+                let mut len = der::Length::ZERO;
                 $(
                     let field = sequence!(@field self.$field, $tag $($optional)?);
-                    let len = (len + field.encoded_len()?)?;
+                    len = (len + field.encoded_len()?)?;
                 )*
                 Ok(len)
             }
@@ -58,7 +65,10 @@ macro_rules! sequence {
             fn encode_value(&self, writer: &mut impl der::Writer) -> der::Result<()> {
                 use super::sequence::tagged;
 
-                $(sequence!(@field self.$field, $tag $($optional)?).encode(writer)?;)*
+                $(
+                    let field = sequence!(@field self.$field, $tag $($optional)?);
+                    field.encode(writer)?;
+                )*
                 Ok(())
             }
         }

@@ -7,6 +7,8 @@
 //! - `iss` and `aud`: the issuer, and the audiences for which the token is meant.
 //! - `sub` and `jti`: the user, and the id of the token.
 
+use std::collections::BTreeSet;
+
 use base64::Engine as _;
 use ottla_config::java_trim;
 use ottla_config::sasl::oauth::SignedRules;
@@ -34,6 +36,7 @@ pub fn check(
         return Err(BearerError::Malformed("nested tokens are not supported"));
     }
 
+    // Unlike Strimzi's validator, Kafka's also selects the key by its thumbprints.
     let wanted = WantedKey {
         sha1_thumbprint: header.text("x5t")?,
         sha256_thumbprint: header.text("x5t#S256")?,
@@ -44,7 +47,8 @@ pub fn check(
     check_claims(&claims, rules, now_ms / 1000)
 }
 
-/// Reads the header of a token (RFC 7515). Like the claims, it is an object without repeated keys.
+/// Reads the header of a token (RFC 7515). It is a JSON object without repeated keys, like the
+/// claims, so the type `Claims` represents it too.
 pub(super) fn header(token: &str) -> Result<Claims, BearerError> {
     let encoded = token.split('.').next().unwrap_or_default();
     let header: Claims = decode_part(encoded)?;
@@ -67,8 +71,7 @@ pub(super) fn header(token: &str) -> Result<Claims, BearerError> {
     Ok(header)
 }
 
-/// Returns the algorithm and the key id of a header, without its thumbprints, which Strimzi's
-/// library ignores.
+/// Selects a key by the algorithm and the key id of a header.
 pub(super) fn wanted_key(header: &Claims) -> Result<WantedKey<'_>, BearerError> {
     Ok(WantedKey {
         algorithm: header
@@ -137,7 +140,10 @@ fn check_times(claims: &Claims, clock_skew_s: i64, now_s: i64) -> Result<i64, Be
     if now_s.saturating_sub(clock_skew_s) >= ends_s {
         return Err(Claims::invalid("exp", "the token has expired"));
     }
-    if ends_s < issued_s || begins_s.is_some_and(|begins_s| ends_s < begins_s) {
+
+    // `iat` and `nbf` both mark the start of the lifetime, so the expiry must precede neither.
+    let latest_start_s = issued_s.max(begins_s.unwrap_or(issued_s));
+    if ends_s < latest_start_s {
         return Err(Claims::invalid(
             "exp",
             "the token expires before it was issued",
@@ -148,7 +154,9 @@ fn check_times(claims: &Claims, clock_skew_s: i64, now_s: i64) -> Result<i64, Be
     {
         return Err(Claims::invalid("nbf", "the token is not valid yet"));
     }
-    if ends_s < 0 || issued_s < 0 {
+
+    // This also covers a negative `exp`, which is at least `iat` here.
+    if issued_s < 0 {
         return Err(Claims::invalid("iat", "invalid issue time"));
     }
 
@@ -225,17 +233,12 @@ fn check_scopes(claims: &Claims, claim: &str) -> Result<(), BearerError> {
         return Ok(());
     }
 
-    let mut scopes: Vec<&str> = claims.texts(claim)?.unwrap_or_default();
-    for scope in &mut scopes {
-        *scope = java_trim(scope);
-    }
-
-    // Sorting puts an empty scope first, and equal scopes next to each other.
-    scopes.sort_unstable();
-    if scopes.first() == Some(&"") {
+    let scopes = claims.texts(claim)?.unwrap_or_default();
+    let distinct_scopes: BTreeSet<&str> = scopes.iter().copied().map(java_trim).collect();
+    if distinct_scopes.contains("") {
         return Err(Claims::invalid(claim, "a scope is empty"));
     }
-    if scopes.windows(2).any(|pair| pair.first() == pair.last()) {
+    if distinct_scopes.len() < scopes.len() {
         return Err(Claims::invalid(claim, "duplicate scope"));
     }
 

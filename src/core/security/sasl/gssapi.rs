@@ -26,7 +26,9 @@ use crate::kerberos::ap_exchange::{ApReplyRandom, Login};
 use crate::kerberos::cipher::Key;
 use crate::kerberos::client_ticket::TicketError;
 use crate::kerberos::keytab::Keytab;
-use crate::kerberos::messages::{REPLY, REQUEST, unwrap_token, wrap_token};
+use crate::kerberos::messages::{
+    REPLY, REQUEST, unwrap_token as strip_gss_framing, wrap_token as add_gss_framing,
+};
 use crate::kerberos::replay_cache::ReplayCache;
 use crate::kerberos::{AcceptError, Principal};
 
@@ -51,8 +53,9 @@ const KG_USAGE_INITIATOR_SEAL: u32 = 24;
 
 /// The bit for "no security layer" in an offer or a choice.
 const NO_LAYER: u8 = 1;
-/// No security layer, and therefore no maximum message size in the other three bytes.
-const OFFER: [u8; 4] = [NO_LAYER, 0, 0, 0];
+/// The text of both the offer and the choice: no security layer, and therefore no maximum message
+/// size in the other three bytes.
+const NO_LAYER_TEXT: [u8; 4] = [NO_LAYER, 0, 0, 0];
 
 /// Security context with a key shared by both sides.
 pub struct Context {
@@ -80,9 +83,9 @@ impl Context {
     pub fn accept(
         token: &[u8],
         service: &Service<'_>,
-        fresh: &ApReplyRandom,
+        random: &ApReplyRandom,
     ) -> Result<(Self, Option<Vec<u8>>), AcceptError> {
-        let request = unwrap_token(token, REQUEST)
+        let request = strip_gss_framing(token, REQUEST)
             .map_err(|_| AcceptError::Message("not a Kerberos token"))?;
         let login = Login::read(request, service.keytab, service.now_ms, service.skew_ms)?;
         service.replays.check(&login, service.now_ms)?;
@@ -99,13 +102,14 @@ impl Context {
             return Ok((context, None));
         }
 
-        let (reply, key) = login.reply(fresh)?;
-        let response = wrap_token(REPLY, &reply).map_err(|_| AcceptError::Message("the reply"))?;
+        let (reply, key) = login.reply(random)?;
+        let response =
+            add_gss_framing(REPLY, &reply).map_err(|_| AcceptError::Message("the reply"))?;
         let context = Self {
             client: login.client,
             key,
             is_acceptor_subkey: true,
-            sequence: fresh.sequence,
+            sequence: random.sequence,
         };
         Ok((context, Some(response)))
     }
@@ -118,7 +122,7 @@ impl Context {
             KG_USAGE_ACCEPTOR_SEAL,
             flags,
             self.sequence,
-            &OFFER,
+            &NO_LAYER_TEXT,
         )
     }
 
@@ -155,7 +159,13 @@ pub fn choose(
         return Err(TicketError::Layer);
     }
 
-    Ok(wrap(key, KG_USAGE_INITIATOR_SEAL, flags, sequence, &OFFER))
+    Ok(wrap(
+        key,
+        KG_USAGE_INITIATOR_SEAL,
+        flags,
+        sequence,
+        &NO_LAYER_TEXT,
+    ))
 }
 
 fn subkey_flag(is_acceptor_subkey: bool) -> u8 {
@@ -237,7 +247,7 @@ mod tests {
         forged: &Forged,
         replays: &ReplayCache,
     ) -> Result<(Context, Option<Vec<u8>>), AcceptError> {
-        let token = wrap_token(REQUEST, &forged.message()).unwrap();
+        let token = add_gss_framing(REQUEST, &forged.message()).unwrap();
         let service = Service {
             keytab: &keytab(),
             replays,
@@ -251,8 +261,18 @@ mod tests {
         accept(forged, &ReplayCache::default()).unwrap_or_else(|why| panic!("{why}"))
     }
 
+    /// The request of a client, and what it expects in the wrap tokens of the service.
+    struct Client {
+        forged: Forged,
+        key: Key,
+        flag: u8,
+        sequence: u64,
+    }
+
     /// Clients with mutual authentication, without it, and with a key chosen by the client.
-    fn clients() -> [(Forged, Key, u8, u64); 3] {
+    fn clients() -> [Client; 3] {
+        // The sequence number in a forged request.
+        let client_sequence = u64::from(u32::MAX - 1);
         let one_way = Forged {
             gss_flags: 0,
             ..Forged::default()
@@ -263,25 +283,41 @@ mod tests {
         };
 
         [
-            (
-                Forged::default(),
-                aes256(FRESH.key),
-                FLAG_ACCEPTOR_SUBKEY,
-                7,
-            ),
-            (one_way, aes256(SESSION_KEY), 0, u64::from(u32::MAX - 1)),
-            (with_subkey, aes256([9; 32]), 0, u64::from(u32::MAX - 1)),
+            Client {
+                forged: Forged::default(),
+                key: aes256(FRESH.key),
+                flag: FLAG_ACCEPTOR_SUBKEY,
+                sequence: u64::from(FRESH.sequence),
+            },
+            Client {
+                forged: one_way,
+                key: aes256(SESSION_KEY),
+                flag: 0,
+                sequence: client_sequence,
+            },
+            Client {
+                forged: with_subkey,
+                key: aes256([9; 32]),
+                flag: 0,
+                sequence: client_sequence,
+            },
         ]
     }
 
     #[test]
     fn both_agree_that_nothing_more_is_protected() {
-        for (forged, key, flag, sequence) in clients() {
+        for Client {
+            forged,
+            key,
+            flag,
+            sequence,
+        } in clients()
+        {
             let (context, response) = accepted(&forged);
             assert_eq!(response.is_some(), flag != 0);
 
             let offer = context.offer();
-            assert_eq!(offer[8..16], sequence.to_be_bytes());
+            assert_eq!(offer[SEQUENCE], sequence.to_be_bytes());
             let offered = unwrap(
                 &key,
                 KG_USAGE_ACCEPTOR_SEAL,
@@ -299,7 +335,7 @@ mod tests {
             );
             // Some implementations rotate the data after the header.
             choice[HEADER_BYTES..].rotate_right(12);
-            choice[7] = 12;
+            choice[ROTATION].copy_from_slice(&12_u16.to_be_bytes());
             assert_eq!(context.finish(&choice).unwrap().to_string(), "alice@REALM");
         }
     }
@@ -334,7 +370,7 @@ mod tests {
             KG_USAGE_INITIATOR_SEAL,
             FLAG_ACCEPTOR_SUBKEY,
             0,
-            &OFFER,
+            &NO_LAYER_TEXT,
         );
         assert!(context.finish(&old).is_err());
     }
@@ -356,7 +392,7 @@ mod tests {
 
         #[test]
         fn any_token_is_refused(token in prop::collection::vec(any::<u8>(), 0..60)) {
-            prop_assert!(unwrap_token(&token, REQUEST).is_err());
+            prop_assert!(strip_gss_framing(&token, REQUEST).is_err());
         }
     }
 }

@@ -39,6 +39,20 @@ const DNS_NAME: u8 = 0x82;
 const URI: u8 = 0x86;
 const IP_ADDRESS: u8 = 0x87;
 
+/// Attribute types that RFC 2253 abbreviates. All others are written as object identifiers with
+/// hexadecimal values.
+const KEYWORDS: &[(&str, &str)] = &[
+    (COMMON_NAME, "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
 /// The names and the expiry of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
@@ -59,7 +73,7 @@ impl Certificate {
 
         Some(Self {
             subject: distinguished_name(encoded.subject).ok()?,
-            alternative_names: names.into_iter().map(alternative_name).collect(),
+            alternative_names: names.into_iter().map(format_alternative_name).collect(),
             ends_s: seconds_since_1970(ends)?,
         })
     }
@@ -200,7 +214,7 @@ impl<'a> EncodedCertificate<'a> {
             .collect();
 
         if let Some(common_name) = last_text(&attributes, COMMON_NAME)
-            && let Some((tag, content)) = to_alternative_name(common_name)
+            && let Some((tag, content)) = common_name_as_alternative_name(common_name)
             && names.iter().all(|name| name.tag != tag)
         {
             encoded.extend(encode(tag, &[&content]).ok_or(InvalidDer)?);
@@ -216,9 +230,11 @@ impl<'a> EncodedCertificate<'a> {
     }
 }
 
+// Alternative names.
+
 /// Converts a common name to the tag and the content of an alternative name. Returns `None` if it
 /// is neither an IP address nor a host name.
-fn to_alternative_name(common_name: String) -> Option<(u8, Vec<u8>)> {
+fn common_name_as_alternative_name(common_name: String) -> Option<(u8, Vec<u8>)> {
     match common_name.parse() {
         Ok(IpAddr::V4(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
         Ok(IpAddr::V6(address)) => Some((IP_ADDRESS, address.octets().to_vec())),
@@ -236,7 +252,7 @@ fn is_host_name(name: &str) -> bool {
 }
 
 /// Formats an alternative name with its type, or in hexadecimal if the type is unknown.
-fn alternative_name(name: Element<'_>) -> String {
+fn format_alternative_name(name: Element<'_>) -> String {
     match (name.tag, name.content) {
         (EMAIL, text) => format!("email:{}", latin1(text)),
         (DNS_NAME, text) => format!("dns:{}", latin1(text)),
@@ -250,6 +266,8 @@ fn alternative_name(name: Element<'_>) -> String {
     }
 }
 
+// Times.
+
 /// Converts a time like Java, which also accepts times without seconds and with an offset from UTC.
 pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
     let text = str::from_utf8(time.content).ok()?;
@@ -257,8 +275,9 @@ pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
     let (digits, zone) = text.split_at(digits_end);
 
     // Two-digit years range from 1950 to 2049 (RFC 5280, section 4.1.2.5.1).
+    let is_year_below_50 = digits.starts_with(['0', '1', '2', '3', '4']);
     let century = match time.tag {
-        UTC_TIME if digits < "50" => "20",
+        UTC_TIME if is_year_below_50 => "20",
         UTC_TIME => "19",
         _ => "",
     };
@@ -271,13 +290,17 @@ pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
 /// Parses digits of the form `YYYYMMDDhhmmss`, or the same without the seconds.
 fn parse_date_time(digits: &str) -> Option<DateTime> {
     // The appended zeros become the seconds of a time that has none, and are otherwise never read.
-    let padded = format!("{digits}00");
-    let two_digits = |start: usize| padded.get(start..start + 2)?.parse::<u8>().ok();
+    let digits = format!("{digits}00");
 
-    // `DateTime` cannot represent years before 1970.
-    let year = padded.get(..4)?.parse::<u16>().ok()?.max(1970);
-    let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(two_digits);
-    DateTime::new(year, month?, day?, hour?, minute?, second?).ok()
+    let year: u16 = digits.get(0..4)?.parse().ok()?;
+    let month: u8 = digits.get(4..6)?.parse().ok()?;
+    let day: u8 = digits.get(6..8)?.parse().ok()?;
+    let hour: u8 = digits.get(8..10)?.parse().ok()?;
+    let minute: u8 = digits.get(10..12)?.parse().ok()?;
+    let second: u8 = digits.get(12..14)?.parse().ok()?;
+
+    // `DateTime` cannot represent earlier years than 1970. Such a time is in the past either way.
+    DateTime::new(year.max(1970), month, day, hour, minute, second).ok()
 }
 
 /// Converts the end of a time: `Z`, which may follow a fraction of a second, or hours and minutes
@@ -292,6 +315,8 @@ fn utc_offset_s(zone: &str) -> Option<i64> {
     let minutes = i64::from(offset % 100);
     Some(hours * 3600 + minutes * 60)
 }
+
+// Matching of host names.
 
 /// Returns whether the common name matches the host, for certificates without alternative names.
 /// Java still accepts them, and existing clusters depend on it.
@@ -338,19 +363,7 @@ fn is_name_of(name: &str, host: &str) -> bool {
     }
 }
 
-/// Attribute types that RFC 2253 abbreviates. All others are written as object identifiers with
-/// hexadecimal values.
-const KEYWORDS: &[(&str, &str)] = &[
-    ("2.5.4.3", "CN"),
-    ("2.5.4.6", "C"),
-    ("2.5.4.7", "L"),
-    ("2.5.4.8", "ST"),
-    ("2.5.4.9", "STREET"),
-    ("2.5.4.10", "O"),
-    ("2.5.4.11", "OU"),
-    ("0.9.2342.19200300.100.1.1", "UID"),
-    ("0.9.2342.19200300.100.1.25", "DC"),
-];
+// Distinguished names.
 
 /// Returns the distinguished name of the subject. The rest of the certificate may be invalid.
 pub fn subject(der: &[u8]) -> Result<String, InvalidDer> {
@@ -496,7 +509,7 @@ mod tests {
             ]
             .concat();
             let [name] = fields(&encoded).expect("an element");
-            assert_eq!(alternative_name(name), expected);
+            assert_eq!(format_alternative_name(name), expected);
         }
     }
 

@@ -1,5 +1,12 @@
 //! TLS identity of a listener: its key, trusted client certificates, and mapping of client names.
 //! It is immutable; changed settings or stores create a new one.
+//!
+//! Brokers also connect to each other with this identity. Three checks detect in advance that such
+//! connections would fail:
+//!
+//! - `check_mutual_trust`: the trust stores accept the certificates of both sides.
+//! - `check_revocation`: the revocation lists accept the certificate.
+//! - `check_default_trust`: without a trust store, the operating system accepts the certificate.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -130,8 +137,8 @@ impl Identity {
 
         let trust = load_listener_trust(settings, lists, read)?;
         let requests_certificates = settings.client_auth != ClientAuth::None;
-        let client_trust = client_trust(trust.as_ref(), requests_certificates);
-        let server = server_config(settings, client_trust, keys.clone())?;
+        let verifier = client_verifier(trust.as_ref(), requests_certificates);
+        let server = server_config(settings, verifier, keys.clone())?;
 
         Ok(Self {
             server: Arc::new(server),
@@ -159,8 +166,8 @@ impl Identity {
             .trust
             .as_ref()
             .map(|trust| Arc::new(trust.copy_with_revocation(lists)));
-        let client_trust = client_trust(trust.as_ref(), self.requests_certificates);
-        let server = server_config(settings, client_trust, self.keys.clone())?;
+        let verifier = client_verifier(trust.as_ref(), self.requests_certificates);
+        let server = server_config(settings, verifier, self.keys.clone())?;
 
         Ok(Self {
             server: Arc::new(server),
@@ -232,8 +239,7 @@ impl Identity {
     }
 
     /// Checks whether a broker with this identity and one with `other` can connect to each other. A
-    /// direction is skipped if its client has no trust store; `check_default_trust` covers that
-    /// case.
+    /// direction is skipped if its client has no trust store. Revocation lists do not apply.
     pub fn check_mutual_trust(&self, other: &Self, now: UnixTime) -> Result<(), TrustError> {
         self.check_connects_to(other, now)?;
         other.check_connects_to(self, now)
@@ -259,8 +265,8 @@ impl Identity {
         Ok(())
     }
 
-    /// Checks that the revocation lists accept the certificate of this listener, which
-    /// [`Self::check_mutual_trust`] skips.
+    /// Checks the certificate of this listener as another broker does in a handshake, which
+    /// includes the revocation lists.
     pub fn check_revocation(&self, now: UnixTime) -> Result<(), TrustError> {
         let Some(trust) = &self.trust else {
             return Ok(());
@@ -271,9 +277,8 @@ impl Identity {
             .map_err(TrustError::Server)
     }
 
-    /// Checks that the certificate authorities of the operating system accept this certificate,
-    /// because a node without a trust store relies on them. With a trust store,
-    /// `check_mutual_trust` applies instead. Blocks on file I/O.
+    /// If there is no trust store, checks that the certificate authorities of the operating system
+    /// accept the certificate of this listener. Blocks on file I/O.
     pub fn check_default_trust(&self, now: UnixTime) -> Result<(), rustls::Error> {
         if self.trust.is_some() {
             return Ok(());
@@ -335,7 +340,7 @@ impl Identity {
 }
 
 /// Returns the verifier for client certificates, or `None` if the listener requests none.
-fn client_trust(trust: Option<&Arc<Trust>>, requests_certificates: bool) -> Option<Arc<Trust>> {
+fn client_verifier(trust: Option<&Arc<Trust>>, requests_certificates: bool) -> Option<Arc<Trust>> {
     if requests_certificates {
         trust.cloned()
     } else {
@@ -360,18 +365,18 @@ fn load_listener_trust(
     Ok(Some(Arc::new(trust.with_revocation(lists))))
 }
 
-/// Builds the configuration for rustls. With `client_trust`, the server requests client
+/// Builds the configuration for rustls. With `client_verifier`, the server requests client
 /// certificates.
 fn server_config(
     settings: &TlsSettings,
-    client_trust: Option<Arc<Trust>>,
+    client_verifier: Option<Arc<Trust>>,
     keys: Vec<Arc<CertifiedKey>>,
 ) -> Result<ServerConfig, SettingError> {
     let provider = Arc::new(provider(&settings.cipher_suites));
     let builder = ServerConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions(&settings.versions))
         .map_err(incompatible_versions)?;
-    let builder = match client_trust {
+    let builder = match client_verifier {
         Some(trust) => builder.with_client_cert_verifier(trust),
         None => builder.with_no_client_auth(),
     };

@@ -36,21 +36,14 @@ const RSA_SHA1: [&[u8]; 2] = [
     b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x05",
 ];
 
-/// Returns the copy of a certificate with these encoded alternative names and extensions.
+/// Returns the copy of a certificate. Its only extensions are `alternative_names` and
+/// `other_extensions`, which both consist of zero or more elements in DER.
 pub fn copy(
     original: &EncodedCertificate<'_>,
-    names: &[u8],
-    extensions: &[u8],
+    alternative_names: &[u8],
+    other_extensions: &[u8],
 ) -> Result<CertificateDer<'static>, InvalidDer> {
-    let element = |tag, parts: &[&[u8]]| encode(tag, parts).ok_or(InvalidDer);
-    let sequence = |parts: &[&[u8]]| element(SEQUENCE, parts);
-
-    let mut extensions = extensions.to_vec();
-    if !names.is_empty() {
-        let value = element(OCTET_STRING, &[&sequence(&[names])?])?;
-        extensions.extend(sequence(&[ALTERNATIVE_NAMES, &value])?);
-    }
-    let extensions = element(EXTENSIONS, &[&sequence(&[&extensions])?])?;
+    let extensions = extensions_field(alternative_names, other_extensions)?;
 
     // The names contain plain text instead of attributes. webpki only compares their bytes.
     let issuer = sequence(&[&canonical_name(original.issuer)?])?;
@@ -66,10 +59,36 @@ pub fn copy(
         &extensions,
     ])?;
 
-    // A bit string starts with its number of unused bits.
+    // The original takes the place of the signature. A bit string starts with its number of unused
+    // bits.
     let signature = element(BIT_STRING, &[&[0], original.der])?;
     let certificate = sequence(&[&signed, original.algorithm.encoded, &signature])?;
     Ok(certificate.into())
+}
+
+/// Encodes the field of a copy that has its extensions.
+fn extensions_field(
+    alternative_names: &[u8],
+    other_extensions: &[u8],
+) -> Result<Vec<u8>, InvalidDer> {
+    let mut extensions = other_extensions.to_vec();
+    if !alternative_names.is_empty() {
+        let name_list = sequence(&[alternative_names])?;
+        let value = element(OCTET_STRING, &[&name_list])?;
+        extensions.extend(sequence(&[ALTERNATIVE_NAMES, &value])?);
+    }
+
+    let extension_list = sequence(&[&extensions])?;
+    element(EXTENSIONS, &[&extension_list])
+}
+
+/// Encodes an element whose content is the concatenation of `parts`.
+fn element(tag: u8, parts: &[&[u8]]) -> Result<Vec<u8>, InvalidDer> {
+    encode(tag, parts).ok_or(InvalidDer)
+}
+
+fn sequence(parts: &[&[u8]]) -> Result<Vec<u8>, InvalidDer> {
+    element(SEQUENCE, parts)
 }
 
 /// Returns the certificate from which [`copy`] has made this one.
@@ -130,7 +149,8 @@ impl Algorithm {
             (&alg_id::RSA_PSS_SHA512, SignatureScheme::RSA_PSS_SHA512),
         ];
 
-        // The identifier of this algorithm may lack the empty parameters at the end.
+        // The identifiers above end with parameters, which the identifier of this algorithm may
+        // omit if they are empty. It is therefore compared as a prefix.
         schemes
             .into_iter()
             .find(|(id, _)| id.starts_with(&self.signature))
@@ -140,7 +160,8 @@ impl Algorithm {
     /// Verifies a signature with ring, or with `legacy_rsa` for SHA-1 and for RSA keys of less than
     /// 2,048 bits.
     fn is_valid(&self, public_key: &[u8], message: &[u8], signature: &[u8]) -> bool {
-        let needs_legacy_rsa = self.ring.is_none() || legacy_rsa::is_short(public_key);
+        let is_sha1 = self.ring.is_none();
+        let needs_legacy_rsa = is_sha1 || legacy_rsa::is_short(public_key);
         if needs_legacy_rsa && let Some(scheme) = self.rsa_scheme() {
             return legacy_rsa::is_valid(scheme, public_key, message, signature);
         }
@@ -152,20 +173,12 @@ impl Algorithm {
             None => false,
         }
     }
-}
 
-impl SignatureVerificationAlgorithm for Algorithm {
-    /// webpki passes the signed part and the signature field of a copy. The latter is the original
-    /// certificate, whose own signature is verified.
-    fn verify_signature(
-        &self,
-        public_key: &[u8],
-        _copy: &[u8],
-        original: &[u8],
-    ) -> Result<(), InvalidSignature> {
-        let [certificate] = fields(original).map_err(|_| InvalidSignature)?;
-        let [signed, algorithm, signature] =
-            fields(certificate.content).map_err(|_| InvalidSignature)?;
+    /// Verifies the signature of a complete certificate or revocation list. Both are a sequence of
+    /// the signed part, the algorithm and the signature.
+    pub fn verify_signed_der(&self, public_key: &[u8], der: &[u8]) -> Result<(), InvalidSignature> {
+        let [outer] = fields(der).map_err(|_| InvalidSignature)?;
+        let [signed, algorithm, signature] = fields(outer.content).map_err(|_| InvalidSignature)?;
 
         // The signature is a bit string without unused bits.
         let Element {
@@ -188,6 +201,19 @@ impl SignatureVerificationAlgorithm for Algorithm {
         } else {
             Err(InvalidSignature)
         }
+    }
+}
+
+impl SignatureVerificationAlgorithm for Algorithm {
+    /// webpki passes the signed part and the signature field of a copy. The latter is the original
+    /// certificate, whose own signature is verified.
+    fn verify_signature(
+        &self,
+        public_key: &[u8],
+        _copy: &[u8],
+        original: &[u8],
+    ) -> Result<(), InvalidSignature> {
+        self.verify_signed_der(public_key, original)
     }
 
     fn public_key_alg_id(&self) -> AlgorithmIdentifier {

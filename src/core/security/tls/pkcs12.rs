@@ -56,7 +56,7 @@ pub(super) fn read(
     access: KeyAccess,
 ) -> Result<JavaEntries, StoreError> {
     let key_password = key_password.or(password);
-    let first_attempt = read_safes(
+    let first_attempt = read_store(
         bytes,
         password.map(Password::new),
         key_password.map(Password::new),
@@ -88,7 +88,7 @@ fn read_with_openssl_empty_password(
         None | Some("") => Password::missing(),
         Some(text) => Password::new(text),
     };
-    read_safes(bytes, Some(Password::missing()), Some(key_password), access)
+    read_store(bytes, Some(Password::missing()), Some(key_password), access)
 }
 
 /// The entries of all safes, before keys and certificates are matched.
@@ -120,26 +120,27 @@ struct Certificate {
 }
 
 /// Reads a store with one encoding of the passwords.
-fn read_safes(
+fn read_store(
     bytes: &[u8],
     password: Option<Password<'_>>,
     key_password: Option<Password<'_>>,
     access: KeyAccess,
 ) -> Result<JavaEntries, StoreError> {
     let [pfx] = fields(bytes)?;
-    let [_version, info] = fields(pfx.content)?;
-    let [_type, tagged] = fields(info.content)?;
-    let [authenticated] = fields(tagged.content)?;
+    let [_version, content_info] = fields(pfx.content)?;
+    let [_type, tagged] = fields(content_info.content)?;
+    let [octet_string] = fields(tagged.content)?;
+    let encoded_safes = octet_string.content;
 
     // The message authentication code is an optional third field.
     if let Some(mac) = elements(pfx.content)?.get(2)
         && let Some(password) = &password
     {
-        authenticate(*mac, authenticated.content, password)?;
+        verify_mac(*mac, encoded_safes, password)?;
     }
 
     let mut safes = Safes::default();
-    let [safe_list] = fields(authenticated.content)?;
+    let [safe_list] = fields(encoded_safes)?;
     for safe in elements(safe_list.content)? {
         let Some(plaintext) = open_safe(safe, password.as_ref())? else {
             continue;
@@ -270,32 +271,46 @@ impl Certificate {
 /// alias.
 ///
 /// The ID alone can be ambiguous, because keys that were created in the same millisecond have the
-/// same ID. In a store with one key, both the key and its certificate may lack the ID.
+/// same ID.
 fn certificate_of_key<'a>(
     key: &Attributes,
     is_only_key: bool,
     certificates: &'a [Certificate],
 ) -> Option<&'a Certificate> {
-    let has_id = |certificate: &&Certificate| {
-        certificate.attributes.key_id == key.key_id && (is_only_key || key.key_id.is_some())
-    };
-    let has_alias = |certificate: &&Certificate| match (&certificate.attributes.alias, &key.alias) {
-        (Some(alias), Some(key_alias)) => alias.eq_ignore_ascii_case(key_alias),
-        _ => false,
-    };
+    let mut match_by_id = None;
+    let mut match_by_alias = None;
 
     // Several certificates of one chain can match, for example if none has an ID. A certificate
-    // precedes its issuers in the store, so the first match belongs to the key.
-    let candidates = || {
-        certificates
-            .iter()
-            .filter(|certificate| !certificate.attributes.is_trusted)
-    };
-    candidates()
-        .filter(has_id)
-        .find(has_alias)
-        .or_else(|| candidates().find(has_id))
-        .or_else(|| candidates().find(has_alias))
+    // precedes its issuers in the store, so the first match of each kind belongs to the key.
+    for certificate in certificates {
+        let candidate = &certificate.attributes;
+        if candidate.is_trusted {
+            continue;
+        }
+
+        let has_same_id = match (&candidate.key_id, &key.key_id) {
+            (Some(id), Some(key_id)) => id == key_id,
+            // A store with one key needs no IDs.
+            (None, None) => is_only_key,
+            _ => false,
+        };
+        let has_same_alias = match (&candidate.alias, &key.alias) {
+            (Some(alias), Some(key_alias)) => alias.eq_ignore_ascii_case(key_alias),
+            _ => false,
+        };
+
+        if has_same_id && has_same_alias {
+            return Some(certificate);
+        }
+        if has_same_id && match_by_id.is_none() {
+            match_by_id = Some(certificate);
+        }
+        if has_same_alias && match_by_alias.is_none() {
+            match_by_alias = Some(certificate);
+        }
+    }
+
+    match_by_id.or(match_by_alias)
 }
 
 /// Returns the chain from `first` through its issuers. It ends where an issuer is missing or would
@@ -343,21 +358,17 @@ impl Attributes {
 }
 
 /// Verifies the message authentication code of the store.
-fn authenticate(
-    mac: Element<'_>,
-    content: &[u8],
-    password: &Password<'_>,
-) -> Result<(), StoreError> {
+fn verify_mac(mac: Element<'_>, content: &[u8], password: &Password<'_>) -> Result<(), StoreError> {
     let [digest, salt] = fields(mac.content)?;
     let [algorithm, expected] = fields(digest.content)?;
-    let [algorithm] = fields(algorithm.content)?;
+    let [algorithm_id] = fields(algorithm.content)?;
     // The number of iterations is an optional third field, with a default of 1.
-    let iterations = match elements(mac.content)?.get(2) {
+    let iteration_count = match elements(mac.content)?.get(2) {
         Some(count) => iterations(*count)?,
         None => 1,
     };
 
-    let verify = match object_identifier(algorithm.content)?.as_str() {
+    let verify = match object_identifier(algorithm_id.content)?.as_str() {
         SHA1 => is_authentic::<Sha1>,
         SHA256 => is_authentic::<Sha256>,
         SHA384 => is_authentic::<Sha384>,
@@ -371,7 +382,7 @@ fn authenticate(
     let is_valid = verify(
         &password.utf16,
         salt.content,
-        iterations,
+        iteration_count,
         content,
         expected.content,
     );

@@ -32,12 +32,16 @@ const NOTICE_MAX_S: u64 = 30 * 24 * 3600;
 /// Object identifier of the certificate extension that names the lists that cover it.
 const DISTRIBUTION_POINTS: &str = "2.5.29.31";
 
-// Tags in a distribution point.
+// Tags of the fields of a distribution point.
 const POINT_NAME: u8 = 0xa0;
-const FULL_NAME: u8 = 0xa0;
-const DIRECTORY_NAME: u8 = 0xa4;
 const ONLY_USERS: u8 = 0x81;
 const ONLY_AUTHORITIES: u8 = 0x82;
+
+/// Tag inside the field `POINT_NAME`, if that has a list of complete names. Each structure numbers
+/// its own tags, so the two values are equal.
+const FULL_NAME: u8 = 0xa0;
+/// Tag of a distinguished name in that list.
+const DIRECTORY_NAME: u8 = 0xa4;
 
 /// Reason why a file of revocation lists cannot be used.
 #[derive(Debug, Error)]
@@ -93,8 +97,14 @@ struct Scope {
     only_authorities: bool,
 }
 
-/// Tag and content of a name of a distribution point. Directory names are canonical.
-type PointName = (u8, Vec<u8>);
+/// A name of a distribution point.
+#[derive(Debug, PartialEq, Eq)]
+struct PointName {
+    /// The type of the name, such as a URI or a directory name.
+    tag: u8,
+    /// Directory names are canonical.
+    content: Vec<u8>,
+}
 
 impl RevocationLists {
     /// Reads one list in DER, or any number in PEM.
@@ -138,7 +148,8 @@ impl RevocationLists {
         // with the key of the next one, which is its issuer.
         let mut certificate: &Cert<'_> = path.end_entity();
         for issuer in path.intermediate_certificates() {
-            // No list of this issuer counts, so nothing shows that the certificate is not revoked.
+            // If the issuer may not sign lists, none of them counts, and the status of the
+            // certificate is unknown.
             if may_sign_lists(issuer) != Ok(true) {
                 return Err(webpki::Error::UnknownRevocationStatus);
             }
@@ -278,15 +289,10 @@ impl List {
             return false;
         };
 
-        // `Algorithm` expects a complete signed object in place of the signature, and ignores the
-        // message (see `normalize`). A list has the same outer structure as a certificate, so it
-        // can be passed like one.
-        algorithms.iter().any(|algorithm| {
-            *algorithm.public_key_alg_id() == *key_algorithm.content
-                && algorithm
-                    .verify_signature(public_key, &[], &self.der)
-                    .is_ok()
-        })
+        algorithms
+            .iter()
+            .filter(|algorithm| *algorithm.public_key_alg_id() == *key_algorithm.content)
+            .any(|algorithm| algorithm.verify_signed_der(public_key, &self.der).is_ok())
     }
 }
 
@@ -333,7 +339,10 @@ fn distribution_points(
 ) -> Result<Vec<PointName>, InvalidDer> {
     let Some(points) = profile::list(extensions, DISTRIBUTION_POINTS)? else {
         // The default distribution point has the name of the issuer (RFC 5280, section 6.3.3).
-        return Ok(vec![(DIRECTORY_NAME, canonical_name(certificate.issuer)?)]);
+        return Ok(vec![PointName {
+            tag: DIRECTORY_NAME,
+            content: canonical_name(certificate.issuer)?,
+        }]);
     };
 
     let mut names = Vec::new();
@@ -371,7 +380,10 @@ fn full_names(point_name: &Element<'_>) -> Result<Vec<PointName>, InvalidDer> {
         } else {
             name.content.to_vec()
         };
-        names.push((name.tag, content));
+        names.push(PointName {
+            tag: name.tag,
+            content,
+        });
     }
     Ok(names)
 }
@@ -396,6 +408,7 @@ mod tests {
     use super::super::trust::Trust;
     use super::*;
 
+    /// A certificate with its private key.
     type Holder = CertifiedIssuer<'static, KeyPair>;
 
     /// In the year 2033.
@@ -429,10 +442,11 @@ mod tests {
         }
     }
 
-    fn list(issuer: &Holder, serial: u64, last_year: i32) -> rcgen::CertificateRevocationList {
+    /// Returns a list that revokes `serial`, and expires at the start of `expiry_year`.
+    fn list(issuer: &Holder, serial: u64, expiry_year: i32) -> rcgen::CertificateRevocationList {
         let parameters = CertificateRevocationListParams {
             this_update: date_time_ymd(2020, 1, 1),
-            next_update: date_time_ymd(last_year, 1, 1),
+            next_update: date_time_ymd(expiry_year, 1, 1),
             crl_number: 1.into(),
             issuing_distribution_point: None,
             revoked_certs: vec![RevokedCertParams {
@@ -454,11 +468,9 @@ mod tests {
         let client = issue("Client", 200, Some(&lower));
         let forger = issue("Lower", 3, None);
 
-        let check = |lists: &[(&Holder, u64, i32)]| {
-            let file = lists
-                .iter()
-                .map(|&(issuer, serial, year)| list(issuer, serial, year).pem().unwrap());
-            let lists = RevocationLists::parse(String::from_iter(file).as_bytes()).unwrap();
+        let revoking = |issuer: &Holder, serial: u64| list(issuer, serial, 2040).pem().unwrap();
+        let check = |lists: &[&str]| {
+            let lists = RevocationLists::parse(lists.concat().as_bytes()).unwrap();
             let trust = Trust::new(&Store::trusted_from_pem(&root.pem()).unwrap(), true).unwrap();
             let chain = [&client, &lower, &upper].map(|holder| holder.der().clone());
 
@@ -478,20 +490,26 @@ mod tests {
 
         // Each list has a serial number that another issuer has given to a certificate of the
         // chain.
-        let of_root = (&root, 200, 2040);
-        let of_upper = (&upper, 2, 2040);
-        let of_lower = (&lower, 3, 2040);
+        let of_root = revoking(&root, 200);
+        let of_upper = revoking(&upper, 2);
+        let of_lower = revoking(&lower, 3);
+        assert_eq!(check(&[&of_root, &of_upper, &of_lower]), "accepted");
 
-        assert_eq!(check(&[of_root, of_upper, of_lower]), "accepted");
+        let revokes_client = revoking(&lower, 200);
+        let revokes_lower = revoking(&upper, 3);
+        let revokes_upper = revoking(&root, 2);
         assert_eq!(
-            check(&[of_root, of_upper, of_lower, (&lower, 200, 2040)]),
+            check(&[&of_root, &of_upper, &of_lower, &revokes_client]),
             "revoked"
         );
-        assert_eq!(check(&[of_root, (&upper, 3, 2040), of_lower]), "revoked");
-        assert_eq!(check(&[(&root, 2, 2040), of_upper, of_lower]), "revoked");
-        assert_eq!(check(&[of_upper, of_lower]), "unknown");
-        assert_eq!(check(&[of_root, of_upper, (&forger, 3, 2040)]), "unknown");
-        assert_eq!(check(&[of_root, of_upper, (&lower, 3, 2030)]), "expired");
+        assert_eq!(check(&[&of_root, &revokes_lower, &of_lower]), "revoked");
+        assert_eq!(check(&[&revokes_upper, &of_upper, &of_lower]), "revoked");
+
+        let forged = revoking(&forger, 3);
+        let expired = list(&lower, 3, 2030).pem().unwrap();
+        assert_eq!(check(&[&of_upper, &of_lower]), "unknown");
+        assert_eq!(check(&[&of_root, &of_upper, &forged]), "unknown");
+        assert_eq!(check(&[&of_root, &of_upper, &expired]), "expired");
     }
 
     #[test]
@@ -526,7 +544,8 @@ mod tests {
             certificate.unwrap().der().clone()
         };
 
-        // The period is in minutes from now.
+        // Returns an empty list for the part of the certificates that names this distribution
+        // point. The period is in minutes from now.
         let part = |name: &str, scope: Option<CrlScope>, period: [i64; 2]| {
             let [this_update, next_update] = period.map(|minutes| {
                 let seconds = NOW.as_secs().checked_add_signed(minutes * 60).unwrap();

@@ -1,5 +1,12 @@
-//! Source of the OAUTHBEARER tokens with which this node logs in to other nodes: created locally
-//! without a signature, read from a file, or requested with client credentials.
+//! Source of the OAUTHBEARER tokens with which this node logs in to other nodes.
+//!
+//! As in Kafka, the login callback handler of the listener selects the source:
+//!
+//! - Without a handler, the node creates unsigned tokens. The `unsecuredLogin*` options of the
+//!   login module define their claims.
+//! - With Kafka's `OAuthBearerLoginCallbackHandler`, the tokens come from an identity provider.
+//!   `sasl.oauthbearer.token.endpoint.url` names either a file that contains the token, or an
+//!   endpoint that issues tokens for a client id and secret.
 
 use std::path::PathBuf;
 
@@ -12,8 +19,8 @@ use crate::keys::{self, Key};
 use crate::listeners::Listener;
 use crate::sasl::{Reader, SaslMechanism};
 
-const HANDLER: Key<Option<String>> = keys::SASL_LOGIN_CALLBACK_HANDLER_CLASS;
-const URL: Key<Option<String>> = keys::SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL;
+const LOGIN_HANDLER: Key<Option<String>> = keys::SASL_LOGIN_CALLBACK_HANDLER_CLASS;
+const TOKEN_URL: Key<Option<String>> = keys::SASL_OAUTHBEARER_TOKEN_ENDPOINT_URL;
 
 /// Settings for logging in with OAUTHBEARER.
 #[derive(Clone, PartialEq)]
@@ -24,6 +31,17 @@ pub struct OauthClientSettings {
 }
 
 impl OauthClientSettings {
+    /// Returns settings for tokens without any claims. See [`Self::lacks_identity`].
+    fn without_identity() -> Self {
+        Self {
+            source: TokenSource::Unsigned {
+                claims: Vec::new(),
+                lifetime_s: 0,
+            },
+            extensions: Vec::new(),
+        }
+    }
+
     /// Returns whether the tokens name no principal, so that all nodes reject them.
     pub fn lacks_identity(&self) -> bool {
         matches!(&self.source, TokenSource::Unsigned { claims, .. } if claims.is_empty())
@@ -38,6 +56,7 @@ pub enum TokenSource {
         claims: Vec<(String, Claim)>,
         lifetime_s: i64,
     },
+    /// A file that contains the token.
     File(PathBuf),
     /// Tokens that are requested with a client id and secret.
     Endpoint {
@@ -56,79 +75,70 @@ pub enum Claim {
     List(Vec<String>),
 }
 
-/// Returns the token source for logging in to other nodes through a listener.
-pub(crate) fn own_tokens(
+/// Returns the settings for logging in to other nodes through a listener.
+pub(crate) fn settings(
     config: &BrokerConfig,
     listener: &Listener,
 ) -> Result<OauthClientSettings, SettingError> {
-    Reader { config, listener }.own_tokens()
+    let reader = Reader { config, listener };
+    let jaas_key = reader.key(OAUTH, keys::SASL_JAAS_CONFIG);
+
+    let Some(options) = config.login_module(listener, SaslMechanism::OAuthBearer)? else {
+        let why = format!(
+            "connections to {} with a token require a login module here",
+            config.describe_listener(listener)
+        );
+        return Err(SettingError::new(jaas_key, why));
+    };
+
+    let supported_handler = format!("{PACKAGE}.OAuthBearerLoginCallbackHandler");
+    match reader.handler_class(LOGIN_HANDLER) {
+        None if options.is_empty() && reader.tolerates_empty_login_module() => {
+            Ok(OauthClientSettings::without_identity())
+        }
+        None => Ok(OauthClientSettings {
+            source: unsigned_source(&jaas_key, &options)?,
+            extensions: extensions(&jaas_key, &options, "unsecuredLoginExtension_")?,
+        }),
+        Some(class) if class == supported_handler => Ok(OauthClientSettings {
+            source: reader.identity_provider_source(&options)?,
+            extensions: extensions(&jaas_key, &options, "extension_")?,
+        }),
+        Some(class) => {
+            let handler_key = reader.key(OAUTH, LOGIN_HANDLER);
+            Err(classes::unsupported(handler_key, class, &supported_handler))
+        }
+    }
 }
 
 impl Reader<'_> {
-    fn own_tokens(&self) -> Result<OauthClientSettings, SettingError> {
-        let key = self.key(OAUTH, keys::SASL_JAAS_CONFIG);
-        let options = self
-            .config
-            .login_module(self.listener, SaslMechanism::OAuthBearer)?;
-        let Some(options) = options else {
-            let why = format!(
-                "connections to {} with a token require a login module here",
-                self.config.describe_listener(self.listener)
-            );
-            return Err(SettingError::new(key, why));
-        };
-
-        let Some(class) = self.handler(HANDLER) else {
-            return self.unsigned_tokens(&key, &options);
-        };
-        let supported = format!("{PACKAGE}.OAuthBearerLoginCallbackHandler");
-        if class != supported {
-            return Err(classes::unsupported(
-                self.key(OAUTH, HANDLER),
-                class,
-                &supported,
-            ));
+    /// Returns whether a login module without options causes only a warning instead of an error.
+    ///
+    /// Apache Kafka starts with such a module on the inter-broker listener, because the only broker
+    /// of a cluster never logs in to another broker. Ottla must start with the same file.
+    fn tolerates_empty_login_module(&self) -> bool {
+        // A broker cannot work without a login to the controllers.
+        if self.listener.is_controller {
+            return false;
         }
 
-        Ok(OauthClientSettings {
-            source: self.provided_source(&options)?,
-            extensions: extensions(&key, &options, "extension_")?,
-        })
-    }
-
-    /// Returns the settings for a login module without a callback handler. `key` is that of the
-    /// module.
-    fn unsigned_tokens(
-        &self,
-        key: &str,
-        options: &Options,
-    ) -> Result<OauthClientSettings, SettingError> {
-        // Kafka starts with a login module that has no options, because the only broker of a
-        // cluster never logs in to another one. An error here would prevent the start of a node
-        // without the controller role, so it gets tokens without claims and a warning (see
-        // `lacks_identity`).
-        //
-        // The other cases keep the error. A broker cannot work without a login to the controllers.
-        // A node with the controller role starts despite the error, and then refuses other brokers.
-        let is_between_brokers = !self.listener.is_controller && !self.config.is_controller;
-        if options.is_empty() && is_between_brokers {
-            return Ok(OauthClientSettings {
-                source: TokenSource::Unsigned {
-                    claims: Vec::new(),
-                    lifetime_s: 0,
-                },
-                extensions: Vec::new(),
-            });
-        }
-
-        Ok(OauthClientSettings {
-            source: unsigned_source(key, options)?,
-            extensions: extensions(key, options, "unsecuredLoginExtension_")?,
-        })
+        // A node with the controller role needs no exception, because errors in the settings of its
+        // outgoing connections do not prevent its start.
+        !self.config.is_controller
     }
 
     /// Returns the file or the endpoint from which the tokens of an identity provider come.
-    fn provided_source(&self, options: &Options) -> Result<TokenSource, SettingError> {
+    fn identity_provider_source(&self, options: &Options) -> Result<TokenSource, SettingError> {
+        self.check_token_retrieval()?;
+
+        match self.allowed_location(TOKEN_URL, Some(options))? {
+            KeyLocation::File(path) => Ok(TokenSource::File(path)),
+            KeyLocation::Web(location) => self.endpoint_source(location, options),
+        }
+    }
+
+    /// Rejects the ways of obtaining a token that Ottla does not implement.
+    fn check_token_retrieval(&self) -> Result<(), SettingError> {
         let retrievers = [
             "DefaultJwtRetriever",
             "ClientCredentialsJwtRetriever",
@@ -146,11 +156,15 @@ impl Reader<'_> {
             }
         }
 
-        let location = match self.key_location(URL, Some(options))? {
-            KeyLocation::File(path) => return Ok(TokenSource::File(path)),
-            KeyLocation::Web(location) => location,
-        };
+        Ok(())
+    }
 
+    /// Reads the client credentials and the scope for a token endpoint.
+    fn endpoint_source(
+        &self,
+        location: WebLocation,
+        options: &Options,
+    ) -> Result<TokenSource, SettingError> {
         // Kafka 4.1 added configuration keys for these settings. The login module options that they
         // replace are still supported.
         let optional = |key: Key<Option<String>>, option: &str| {
@@ -221,7 +235,8 @@ fn unsigned_source(key: &str, options: &Options) -> Result<TokenSource, SettingE
     if !claims.iter().any(|(name, _)| name == principal) {
         let why = format!(
             "specify the identity of this node with \
-             unsecuredLoginStringClaim_{principal}=\"...\", or a token provider with {HANDLER}"
+             unsecuredLoginStringClaim_{principal}=\"...\", or a token provider with \
+             {LOGIN_HANDLER}"
         );
         return Err(SettingError::new(key, why));
     }
@@ -236,6 +251,8 @@ fn unsigned_source(key: &str, options: &Options) -> Result<TokenSource, SettingE
     Ok(TokenSource::Unsigned { claims, lifetime_s })
 }
 
+/// Reads the claims of unsigned tokens. The name of each option contains the type and the name of
+/// its claim, as in `unsecuredLoginStringClaim_sub`.
 fn unsigned_claims(key: &str, options: &Options) -> Result<Vec<(String, Claim)>, SettingError> {
     let mut claims = Vec::new();
 

@@ -6,6 +6,9 @@
 //! URL of the keys is set, or an `oauth.*` option of Strimzi's validator, the operator expects
 //! signed tokens. A missing handler is then a startup error, because unsigned tokens would let any
 //! client in.
+//!
+//! The identity provider publishes the public keys that verify its signatures as a JSON Web Key Set
+//! (JWKS). Variables and fields with the name `key` hold configuration keys, not such public keys.
 
 pub mod client_tokens;
 pub mod strimzi;
@@ -25,7 +28,7 @@ const OAUTH: Option<SaslMechanism> = Some(SaslMechanism::OAuthBearer);
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 const SIGNED_HANDLER: &str = "OAuthBearerValidatorCallbackHandler";
 const UNSIGNED_HANDLER: &str = "internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
-const KEYS_URL: Key<Option<String>> = keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL;
+const JWKS_URL: Key<Option<String>> = keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_URL;
 /// URLs that may be accessed. Kafka reads them from a system property, because its client settings
 /// can come from untrusted sources.
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
@@ -62,7 +65,7 @@ pub struct SignedRules {
 /// Location of the signature verification keys, and how often they are refreshed.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KeySource {
-    /// Key that sets the location, for error messages.
+    /// Name of the setting that defines the location, for error messages.
     pub key: String,
     pub location: KeyLocation,
     /// Client id and secret for HTTP basic authentication, separated by a colon.
@@ -93,8 +96,8 @@ pub struct WebLocation {
 }
 
 /// Names the settings with which a listener verifies tokens.
-fn signed_tokens() -> String {
-    format!("{PACKAGE}.{SIGNED_HANDLER} with {KEYS_URL}")
+fn signed_token_settings() -> String {
+    format!("{PACKAGE}.{SIGNED_HANDLER} with {JWKS_URL}")
 }
 
 impl Reader<'_> {
@@ -104,18 +107,20 @@ impl Reader<'_> {
         options: Option<&Options>,
         findings: &mut Findings,
     ) -> Option<TokenRules> {
-        let rules = match self.handler(HANDLER) {
-            None if self.text(KEYS_URL).is_some() => Err(self.missing_handler()),
-            None => self.unsigned(options),
+        let rules = match self.handler_class(HANDLER) {
+            None if self.text(JWKS_URL).is_some() => Err(self.missing_handler()),
+            None => self.unsigned_validator(options),
             Some(class) if class == format!("{PACKAGE}.{UNSIGNED_HANDLER}") => {
-                self.unsigned(options)
+                self.unsigned_validator(options)
             }
-            Some(class) if class == format!("{PACKAGE}.{SIGNED_HANDLER}") => self.signed(options),
+            Some(class) if class == format!("{PACKAGE}.{SIGNED_HANDLER}") => {
+                self.signed_validator(options)
+            }
             Some(strimzi::HANDLER) => strimzi::rules(self, options),
             Some(class) => Err(classes::unsupported(
                 self.key(OAUTH, HANDLER),
                 class,
-                &signed_tokens(),
+                &signed_token_settings(),
             )),
         };
 
@@ -133,13 +138,13 @@ impl Reader<'_> {
 
     /// Returns the class of a callback handler. It is only read with the listener and mechanism
     /// prefix.
-    fn handler(&self, key: Key<Option<String>>) -> Option<&str> {
+    fn handler_class(&self, key: Key<Option<String>>) -> Option<&str> {
         self.config.raw_value(&self.key(OAUTH, key)).map(java_trim)
     }
 
     fn missing_handler(&self) -> SettingError {
         let why = format!(
-            "listener {} sets {KEYS_URL}, which requires {PACKAGE}.{SIGNED_HANDLER} here; without \
+            "listener {} sets {JWKS_URL}, which requires {PACKAGE}.{SIGNED_HANDLER} here; without \
              it Apache Kafka accepts unsigned tokens (to allow that, specify \
              {PACKAGE}.{UNSIGNED_HANDLER})",
             self.listener.name
@@ -147,23 +152,26 @@ impl Reader<'_> {
         SettingError::new(self.key(OAUTH, HANDLER), why)
     }
 
-    /// Warns about claims that are not verified. Apache Kafka 4.4 does not start in this case, but
-    /// 4.3 does, and Ottla replaces both.
+    /// Warns about rules that verify less than an operator may expect.
     fn token_warnings(&self, rules: &TokenRules) -> Vec<SettingError> {
-        let listener = &self.listener.name;
-        let rules = match rules {
-            TokenRules::Signed(rules, _) => rules,
-            // The settings in these warnings belong to Kafka's validator, not to Strimzi's.
-            TokenRules::Strimzi(..) => return Vec::new(),
+        match rules {
             TokenRules::Unsigned(_) => {
                 let why = format!(
-                    "listener {listener} accepts unsigned OAUTHBEARER tokens: clients can claim \
-                     any identity"
+                    "listener {} accepts unsigned OAUTHBEARER tokens: clients can claim any \
+                     identity",
+                    self.listener.name
                 );
-                return vec![SettingError::new(self.key(OAUTH, HANDLER), why)];
+                vec![SettingError::new(self.key(OAUTH, HANDLER), why)]
             }
-        };
+            TokenRules::Signed(rules, _) => self.unverified_claim_warnings(rules),
+            TokenRules::Strimzi(..) => Vec::new(),
+        }
+    }
 
+    /// Warns if Kafka's validator has no expected audience or issuer. Apache Kafka 4.4 does not
+    /// start in this case. Ottla only warns, because it also replaces Kafka 4.3, which does start.
+    fn unverified_claim_warnings(&self, rules: &SignedRules) -> Vec<SettingError> {
+        let listener = &self.listener.name;
         let warning = |claim: &str, tokens: &str| {
             let why = format!(
                 "not set, so listener {listener} accepts {tokens}. Set it, or set \
@@ -188,8 +196,8 @@ impl Reader<'_> {
         warnings
     }
 
-    /// Reads the `unsecuredValidator*` options of the login module.
-    fn unsigned(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
+    /// Returns the rules of Kafka's validator for unsigned tokens.
+    fn unsigned_validator(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
         let key = self.key(OAUTH, keys::SASL_JAAS_CONFIG);
         let Some(options) = options else {
             let why = format!(
@@ -210,37 +218,14 @@ impl Reader<'_> {
             return Err(SettingError::new(key, why));
         }
 
-        let option = |name: &str| options.get(&format!("unsecuredValidator{name}"));
-        let Ok(clock_skew_ms @ 0..) = option("AllowableClockSkewMs").unwrap_or("0").parse::<i32>()
-        else {
-            let why = "unsecuredValidatorAllowableClockSkewMs must be a number of milliseconds";
-            return Err(SettingError::new(key, why));
-        };
-
-        // With characters that RFC 6749 does not allow in a scope, Apache Kafka refuses all tokens.
-        let scopes = option("RequiredScope").unwrap_or_default();
-        let is_allowed = |c: char| matches!(c, ' '..='~') && c != '"' && c != '\\';
-        if !scopes.chars().all(is_allowed) {
-            let why = "unsecuredValidatorRequiredScope must consist of printable ASCII \
-                       characters, without quotes and backslashes";
-            return Err(SettingError::new(key, why));
+        match unsigned_rules(options) {
+            Ok(rules) => Ok(TokenRules::Unsigned(rules)),
+            Err(why) => Err(SettingError::new(key, why)),
         }
-        let required_scopes = scopes
-            .split(' ')
-            .filter(|scope| !scope.is_empty())
-            .map(str::to_owned)
-            .collect();
-
-        Ok(TokenRules::Unsigned(UnsignedRules {
-            principal_claim: option("PrincipalClaimName").unwrap_or("sub").to_owned(),
-            scope_claim: option("ScopeClaimName").unwrap_or("scope").to_owned(),
-            required_scopes,
-            clock_skew_ms: clock_skew_ms.into(),
-        }))
     }
 
     /// Reads the settings of Kafka's validator for signed tokens.
-    fn signed(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
+    fn signed_validator(&self, options: Option<&Options>) -> Result<TokenRules, SettingError> {
         self.check_class(
             keys::SASL_OAUTHBEARER_JWT_VALIDATOR_CLASS,
             &["DefaultJwtValidator", "BrokerJwtValidator"],
@@ -261,8 +246,8 @@ impl Reader<'_> {
         };
 
         Ok(KeySource {
-            key: self.source_key(OAUTH, KEYS_URL),
-            location: self.key_location(KEYS_URL, options)?,
+            key: self.source_key(OAUTH, JWKS_URL),
+            location: self.allowed_location(JWKS_URL, options)?,
             refresh_ms: at_least(keys::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS, 1)?,
             expiry_ms: None,
             credentials: None,
@@ -318,7 +303,7 @@ impl Reader<'_> {
     }
 
     /// Parses the URL in `key`, which must be listed in the system property [`ALLOWED_URLS`].
-    fn key_location(
+    fn allowed_location(
         &self,
         key: Key<Option<String>>,
         options: Option<&Options>,
@@ -360,7 +345,7 @@ impl Reader<'_> {
         url: String,
         options: Option<&Options>,
     ) -> Result<WebLocation, SettingError> {
-        let tls = self.identity_provider_tls(&|key| options?.get(key))?;
+        let tls = self.identity_provider_tls(&|name| options?.get(name))?;
 
         Ok(WebLocation {
             url,
@@ -377,14 +362,14 @@ impl Reader<'_> {
     }
 
     /// Returns the TLS settings for connections to the identity provider, or `None` if there is no
-    /// trust store. `option` returns an option of the login module. As in Java, the module's trust
-    /// store takes precedence over the JVM-wide one.
+    /// trust store. `module_option` returns an option of the login module. As in Java, the module's
+    /// trust store takes precedence over the JVM-wide one.
     fn identity_provider_tls<'a>(
         &'a self,
-        option: &dyn Fn(&str) -> Option<&'a str>,
+        module_option: &dyn Fn(&str) -> Option<&'a str>,
     ) -> Result<Option<TlsClientSettings>, SettingError> {
-        let module_has_store = option("ssl.truststore.location").is_some()
-            || option("ssl.truststore.certificates").is_some();
+        let module_has_store = module_option("ssl.truststore.location").is_some()
+            || module_option("ssl.truststore.certificates").is_some();
         let jvm_has_store = self
             .jvm_truststore_value("ssl.truststore.location")
             .is_some();
@@ -392,10 +377,13 @@ impl Reader<'_> {
             return Ok(None);
         }
 
-        // The path and password of the JVM's store must not be mixed with a store of the module.
-        let lookup = |key: &str| match option(key) {
-            None if !module_has_store => self.jvm_truststore_value(key),
-            value => value,
+        let lookup = |key: &str| {
+            if module_has_store {
+                // The password of the JVM's store must not be applied to the module's store.
+                module_option(key)
+            } else {
+                module_option(key).or_else(|| self.jvm_truststore_value(key))
+            }
         };
         client::settings(&lookup, self.listener)
             .map(Some)
@@ -411,6 +399,39 @@ impl Reader<'_> {
         };
         self.config.java.property(property)
     }
+}
+
+/// Parses the `unsecuredValidator*` options of a login module. The error describes the invalid
+/// option.
+fn unsigned_rules(options: &Options) -> Result<UnsignedRules, &'static str> {
+    let option = |name: &str| options.get(&format!("unsecuredValidator{name}"));
+
+    let clock_skew_ms = match option("AllowableClockSkewMs").unwrap_or("0").parse::<i32>() {
+        Ok(skew_ms) if skew_ms >= 0 => i64::from(skew_ms),
+        _ => return Err("unsecuredValidatorAllowableClockSkewMs must be a number of milliseconds"),
+    };
+
+    // With characters that RFC 6749 does not allow in a scope, Apache Kafka refuses all tokens.
+    let scopes = option("RequiredScope").unwrap_or_default();
+    let is_allowed = |c: char| matches!(c, ' '..='~') && c != '"' && c != '\\';
+    if !scopes.chars().all(is_allowed) {
+        return Err(
+            "unsecuredValidatorRequiredScope must consist of printable ASCII characters, without \
+             quotes and backslashes",
+        );
+    }
+    let required_scopes = scopes
+        .split(' ')
+        .filter(|scope| !scope.is_empty())
+        .map(str::to_owned)
+        .collect();
+
+    Ok(UnsignedRules {
+        principal_claim: option("PrincipalClaimName").unwrap_or("sub").to_owned(),
+        scope_claim: option("ScopeClaimName").unwrap_or("scope").to_owned(),
+        required_scopes,
+        clock_skew_ms,
+    })
 }
 
 /// Returns the path of `file:/path` or `file://host/path`, given the part after the scheme. The
@@ -506,7 +527,7 @@ mod tests {
 
         for url in ["file:/etc/keys.json", "file:///etc/keys.json"] {
             let java = format!("-D{ALLOWED_URLS}={url}");
-            let config = load(&[(SERVER, SIGNED), (KEYS_URL.name(), url)], &java).unwrap();
+            let config = load(&[(SERVER, SIGNED), (JWKS_URL.name(), url)], &java).unwrap();
             let TokenRules::Signed(_, keys) = super::tests::rules(&config) else {
                 panic!("the tokens are signed")
             };
@@ -517,7 +538,7 @@ mod tests {
     #[test]
     fn a_missing_audience_or_issuer_causes_a_warning_unless_it_is_allowed() {
         let start = |more: &[(&str, &str)]| {
-            let properties = [&[(SERVER, SIGNED), (KEYS_URL.name(), "file:/keys")], more].concat();
+            let properties = [&[(SERVER, SIGNED), (JWKS_URL.name(), "file:/keys")], more].concat();
             let config = load(&properties, &format!("-D{ALLOWED_URLS}=file:/keys")).unwrap();
             let TokenRules::Signed(rules, _) = rules(&config) else {
                 panic!("the tokens are signed")
@@ -597,7 +618,7 @@ mod tests {
                 "enables OAUTHBEARER: specify its login module here",
             ),
             (
-                &[(JAAS, &module), (KEYS_URL.name(), keys)],
+                &[(JAAS, &module), (JWKS_URL.name(), keys)],
                 "",
                 "sets sasl.oauthbearer.jwks.endpoint.url, which requires",
             ),
@@ -612,24 +633,24 @@ mod tests {
                 "required for OAUTHBEARER on listener SAFE",
             ),
             (
-                &[(SERVER, SIGNED), (KEYS_URL.name(), keys)],
+                &[(SERVER, SIGNED), (JWKS_URL.name(), keys)],
                 "",
                 "this URL must be allowed in KAFKA_OPTS",
             ),
             (
-                &[(SERVER, SIGNED), (KEYS_URL.name(), "ftp://there/keys")],
+                &[(SERVER, SIGNED), (JWKS_URL.name(), "ftp://there/keys")],
                 "",
                 "file, http or https",
             ),
             (
-                &[(SERVER, SIGNED), (KEYS_URL.name(), keys)],
+                &[(SERVER, SIGNED), (JWKS_URL.name(), keys)],
                 "-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=x",
                 "this URL must be allowed in KAFKA_OPTS",
             ),
             (
                 &[
                     (SERVER, SIGNED),
-                    (KEYS_URL.name(), keys),
+                    (JWKS_URL.name(), keys),
                     (
                         "sasl.oauthbearer.jwt.validator.class",
                         "org.apache.kafka.common.security.oauthbearer.ClientJwtValidator",
