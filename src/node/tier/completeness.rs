@@ -8,6 +8,10 @@
 //! have all records from the log start offset up to it. The `Lineage` of a log, its leader epochs,
 //! selects the remote segments that belong to it, as opposed to those that an unclean election has
 //! discarded.
+//!
+//! `compare_with_remote` finds the offsets that are in neither place. `compare_with_replicas` then
+//! decides whether this replica must leave the ISR, so that a *holder*, an in-sync replica that
+//! still has these records on its disk, can lead and copy them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -21,6 +25,13 @@ use crate::Tier;
 use crate::error::{Result, TierError};
 use crate::metadata::REQUEST_TIMEOUT;
 use crate::segments::Lineage;
+
+/// Result of the comparison with the other in-sync replicas.
+enum Verdict {
+    /// Nothing is missing, or too few other replicas have the missing records.
+    MayBeInIsr,
+    MustLeaveIsr(TierError),
+}
 
 impl Tier {
     /// Returns the last range between the log start offset and the local start offset that no
@@ -67,15 +78,29 @@ impl Tier {
         partition: &Partition,
         missing: Option<Range<i64>>,
     ) -> Result<()> {
-        let Some(missing) = missing else {
-            partition.set_lacks_uncopied_records(false);
-            return Ok(());
+        let verdict = match missing {
+            Some(missing) => self.ask_replicas(partition, &missing).await?,
+            None => Verdict::MayBeInIsr,
         };
 
+        match verdict {
+            Verdict::MayBeInIsr => {
+                partition.set_lacks_uncopied_records(false);
+                Ok(())
+            }
+            Verdict::MustLeaveIsr(reason) => {
+                partition.set_lacks_uncopied_records(true);
+                Err(reason)
+            }
+        }
+    }
+
+    /// Asks the other in-sync replicas whether they have some of the `missing` offsets. Fails if
+    /// the verdict depends on a replica that does not respond.
+    async fn ask_replicas(&self, partition: &Partition, missing: &Range<i64>) -> Result<Verdict> {
         // Without a partition state, no ISR is known, so there is no replica to compare with.
         let Some(state) = partition.state() else {
-            partition.set_lacks_uncopied_records(false);
-            return Ok(());
+            return Ok(Verdict::MayBeInIsr);
         };
 
         let node_id = self.replicas.node_id();
@@ -98,7 +123,7 @@ impl Tier {
             }
         }
 
-        let offsets = format!(
+        let problem = format!(
             "offsets {} to {} are neither on this replica nor in remote storage",
             missing.start,
             missing.end - 1
@@ -106,19 +131,17 @@ impl Tier {
         if holders.len() >= holders_required(partition, state.replicas.len())
             && let Some(id) = holders.first()
         {
-            partition.set_lacks_uncopied_records(true);
-            return Err(TierError::Local(format!(
-                "{offsets}. It stays out of the ISR until broker {id} has copied them as the leader"
-            )));
+            return Ok(Verdict::MustLeaveIsr(TierError::Local(format!(
+                "{problem}. It stays out of the ISR until broker {id} has copied them as the leader"
+            ))));
         }
         if let Some(id) = unreachable.first() {
             return Err(TierError::Local(format!(
-                "{offsets}, and broker {id}, which may have them, does not respond"
+                "{problem}, and broker {id}, which may have them, does not respond"
             )));
         }
 
-        partition.set_lacks_uncopied_records(false);
-        Ok(())
+        Ok(Verdict::MayBeInIsr)
     }
 
     /// Returns the local start offset of another replica, or `None` if the request fails.
@@ -155,6 +178,7 @@ impl Tier {
                 return Err(TierError::NoSegment(offset));
             }
 
+            // The remote segments are detached if none of them shares a record with this log.
             match segments.detached(log.log_start_offset(), leader_epoch, &lineage) {
                 Some(offsets) => Err(TierError::Detached(offsets)),
                 None => Ok(()),

@@ -158,20 +158,21 @@ fn has_copy_lag_passed(config: &RemoteConfig, age_ms: i64, later_bytes: u64) -> 
         return true;
     }
 
-    let is_old_enough = (0..=age_ms).contains(&config.copy_lag_ms);
-    let is_far_enough =
-        u64::try_from(config.copy_lag_bytes).is_ok_and(|lag_bytes| lag_bytes <= later_bytes);
+    let is_old_enough = config.copy_lag_ms >= 0 && age_ms >= config.copy_lag_ms;
+    let is_far_enough = config.copy_lag_bytes >= 0 && later_bytes >= config.copy_lag_bytes as u64;
     is_old_enough || is_far_enough
 }
 
 impl Tier {
     /// Copies the segment at `base_offset`, and returns the size of its objects.
-    /// After a failure, `attempt` has the upload that the next call repeats.
+    ///
+    /// `unfinished` has the attempt between its CopyStarted record and the end of its upload, so
+    /// that the next call can repeat it after a failure.
     pub(crate) async fn copy(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         base_offset: i64,
-        attempt: &mut Option<Attempt>,
+        unfinished: &mut Option<Attempt>,
     ) -> Result<u64> {
         let _permit = self.uploads.acquire().await;
         let id = partition.id();
@@ -181,7 +182,7 @@ impl Tier {
         let (source, new) =
             spawn_blocking(move || tier.prepare_copy(&replica, base_offset)).await??;
 
-        let current = match attempt.take() {
+        let attempt = match unfinished.take() {
             Some(previous) if self.can_repeat(id, &previous, &new) => previous,
             _ => {
                 let started = MetadataRecord::Segment(new.record.clone());
@@ -189,14 +190,14 @@ impl Tier {
                 new
             }
         };
-        let current = attempt.insert(current);
+        let attempt = unfinished.insert(attempt);
 
-        let segment = RemoteSegment::from(current.record.clone());
+        let segment = RemoteSegment::from(attempt.record.clone());
         let name = self.store.object_name(id, partition.name(), &segment);
-        let stored_bytes = self.upload(partition, &name, source, current).await?;
+        let stored_bytes = self.upload(partition, &name, source, attempt).await?;
 
         // From here on, the segment may be readable, so its objects must not change.
-        *attempt = None;
+        *unfinished = None;
         let mut finished = self.update_record(id, partition.name(), &segment, State::CopyFinished);
         finished.custom_metadata = self.custom_metadata(&name, stored_bytes);
         self.metadata
@@ -386,7 +387,8 @@ impl Tier {
             }
 
             // The first pieces only start requests, so they are no sign of progress.
-            if position >= PARTS_IN_FLIGHT as u64 * piece_bytes {
+            let is_past_first_parts = position >= PARTS_IN_FLIGHT as u64 * piece_bytes;
+            if is_past_first_parts {
                 self.record_copy_progress(partition);
             }
         }
@@ -407,8 +409,8 @@ impl Tier {
         quota.min(self.store.settings.upload_bytes_per_second)
     }
 
-    /// Restarts the wait that the status reports for the copy. If further segments are due, the
-    /// wait continues, because they are delayed even while this upload makes progress.
+    /// Resets the time for which the status commands report the copy as waiting. The time keeps
+    /// running if further segments are due, because they wait even while this upload advances.
     fn record_copy_progress(&self, partition: &Partition) {
         let is_only_due_segment = partition
             .remote_stats()
@@ -529,14 +531,15 @@ impl Source {
         };
         let scanned = Self::scan(segment);
 
-        // Only compaction leaves gaps in the offsets of an intact segment.
+        // Before a failure of the scan is returned, the log must learn of the damage. An offset gap
+        // may be damage too, because only compaction leaves gaps in an intact segment.
         let may_be_damaged = match &scanned {
             Ok(source) => source.has_offset_gaps && log.is_uncompacted(),
             Err(_) => true,
         };
         if may_be_damaged {
-            // The log learns of the damage only through its own scan. The check is then repeated
-            // with the new findings.
+            // The log records damage only in its own scan. `verify_for_copy` then fails if that
+            // scan has found any.
             log.rescan(base_offset)?;
             partition.verify_for_copy(offsets)?;
         }

@@ -20,7 +20,6 @@ use ottla_base::{TopicIdPartition, Uuid};
 use ottla_config::{Settings, keys};
 use ottla_replica::Partition;
 use ottla_replica::remote::WaitKind;
-use ottla_storage::AbortedRange;
 use ottla_storage::txn_index::AbortedTxn;
 use ottla_tasks::spawn_blocking;
 use parking_lot::Mutex;
@@ -28,6 +27,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::Tier;
+use crate::aborts::{ExtentAbort, ExtentAbortsKey, WithoutAbortsKey};
 use crate::cache::{Cache, Entry, Reporter, Weighted, without_panic};
 use crate::error::{Result, TierError};
 use crate::extent::Extent;
@@ -35,7 +35,8 @@ use crate::format::indexes::decode_aborted;
 use crate::format::manifest::IndexKind;
 use crate::layout::Layout;
 use crate::limits::{Budget, Pacer};
-use crate::schedule::{LEASE, Lookup, Schedule, Sequences};
+use crate::read_ahead::Sequences;
+use crate::schedule::{LEASE, Lookup, Schedule};
 use crate::segments::RemoteSegment;
 use crate::store::{INDEXES, LOG};
 use crate::waits::{Wait, Waits};
@@ -64,14 +65,12 @@ pub struct Downloads {
     download_ended: Notify,
 
     transaction_indexes: Cache<Uuid, Vec<AbortedTxn>>,
-    /// The aborted transactions that overlap an extent, with the offsets of their markers. The key
-    /// is the segment, the extent, and the number of truncations of the log, which can change them.
-    pub aborted: Cache<(Uuid, usize, u64), Vec<(AbortedRange, i64)>>,
-    /// The remote offsets of a partition that have no abort marker, by local start offset and
-    /// number of truncations.
-    pub without_aborts: Cache<(TopicIdPartition, i64, u64), Vec<Range<i64>>>,
-    /// Has no values. Readers that find no segment for an offset use it to share one read of the
-    /// new records in the metadata topic.
+    /// The aborted transactions that overlap an extent.
+    pub aborted: Cache<ExtentAbortsKey, Vec<ExtentAbort>>,
+    /// The remote offsets of a partition that have no abort marker.
+    pub without_aborts: Cache<WithoutAbortsKey, Vec<Range<i64>>>,
+    /// The running lookups in the metadata topic, by partition and offset. Readers that find no
+    /// segment for an offset share one lookup through this cache, which stores no results.
     pub lookups: Cache<(TopicIdPartition, i64), ()>,
 
     /// The indexes that are being downloaded, and the pieces that are scanned for batch boundaries.
@@ -103,17 +102,26 @@ impl Downloads {
     pub fn new(memory_bytes: u64, waits: &Waits) -> Self {
         let reporter = Arc::new(Reporter::new(waits.clone()));
 
-        // The extents get 37/64 of the memory, which is the rest after the budgets and the caches.
+        // The memory is divided into 64 shares. Three users below get eight shares each, three get
+        // one share each, and the extents get the rest.
+        let share_bytes = memory_bytes / 64;
+        let extents_bytes = share_bytes * (64 - 3 * 8 - 3);
+        let eight_shares_bytes = memory_bytes / 8;
+
         Self {
-            schedule: Mutex::new(Schedule::new(memory_bytes / 64 * 37)),
+            schedule: Mutex::new(Schedule::new(extents_bytes)),
             sequences: Mutex::default(),
-            index_memory: Budget::new(memory_bytes / 8),
-            response_memory: Budget::new(memory_bytes / 8),
+
+            index_memory: Budget::new(eight_shares_bytes),
+            response_memory: Budget::new(eight_shares_bytes),
+            layouts: Cache::new(eight_shares_bytes, &reporter),
+
+            transaction_indexes: Cache::new(share_bytes, &reporter),
+            aborted: Cache::new(share_bytes, &reporter),
+            without_aborts: Cache::new(share_bytes, &reporter),
+
+            // A quarter of `response_memory`.
             response_bytes_max: (memory_bytes / 32) as usize,
-            layouts: Cache::new(memory_bytes / 8, &reporter),
-            transaction_indexes: Cache::new(memory_bytes / 64, &reporter),
-            aborted: Cache::new(memory_bytes / 64, &reporter),
-            without_aborts: Cache::new(memory_bytes / 64, &reporter),
             lookups: Cache::new(0, &reporter),
             schedule_changed: Notify::new(),
             download_ended: Notify::new(),
@@ -272,7 +280,8 @@ impl Tier {
     /// Starts the downloads of these extents before a reader needs them. Stops and returns false at
     /// the first one that cannot start, as when the link or the memory has no room.
     ///
-    /// `window` is the size of the whole read-ahead in extents, from which the next one is derived.
+    /// `window` is the number of extents of the whole read-ahead, which can span several segments.
+    /// The schedule stores it with each extent, to size the read-ahead that starts there.
     pub(crate) fn read_extents_ahead(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -409,10 +418,10 @@ impl Tier {
         let (batches, duration) = self.download(layout, positions.clone(), on_silence).await?;
 
         let offsets = layout.segment.offsets.clone();
-        let verified = self
-            .decode(move || Ok(Extent::verified(batches, offsets)))
-            .await?;
-        let extent = verified.map_err(|why| {
+        let verify = move || Ok(Extent::verified(batches, offsets));
+
+        // The outer error is a failure of the thread, and the inner one describes a damaged batch.
+        let extent = self.run_cpu_work(verify).await?.map_err(|why| {
             let why = format!(
                 "in the range from byte {} of the segment: {why}",
                 positions.start
@@ -456,7 +465,7 @@ impl Tier {
         }
 
         let layout = layout.clone();
-        self.decode(move || {
+        self.run_cpu_work(move || {
             let mut bytes = Vec::with_capacity((plain.end - plain.start) as usize);
             layout
                 .decoder
@@ -468,7 +477,7 @@ impl Tier {
     }
 
     /// Runs the CPU work of a read on a blocking thread, which regularly yields its core.
-    pub(crate) async fn decode<T: Send + 'static>(
+    pub(crate) async fn run_cpu_work<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {

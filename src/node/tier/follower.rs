@@ -37,30 +37,47 @@ impl Tier {
             .await?;
         self.metadata.catch_up_for(id).await?;
 
-        // The follower is about to discard its log. Records without a remote copy are saved in the
-        // quarantine directory, so the tiered end, the first such offset, must be current.
+        // The follower is about to discard its log, and saves the records without a remote copy in
+        // the quarantine directory. The log identifies them by its tiered end, the first offset
+        // without a remote copy, so that offset is updated first.
         let tier = self.clone();
         let replica = partition.clone();
         spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
 
-        // Each leader copies its own files, so several segments can contain the offset. One that
-        // ends at or before the follower's position would not move it forward.
         let last_skipped = first_fetched - 1;
-        let candidates: Vec<_> = self.metadata.with_segments(id, |segments| {
-            segments.containing(last_skipped).cloned().collect()
+        let segment = self
+            .segment_in_leader_log(&peer, partition, position, last_skipped)
+            .await?;
+        self.prefix_after(partition, &segment).await
+    }
+
+    /// Returns a segment that contains `offset`, belongs to the log of the leader, and ends after
+    /// the follower's position.
+    async fn segment_in_leader_log(
+        &self,
+        leader: &Peer,
+        partition: &Partition,
+        position: FetchPosition,
+        offset: i64,
+    ) -> Result<Arc<RemoteSegment>> {
+        // Each leader copies its own files, so several segments can contain the offset.
+        let candidates: Vec<_> = self.metadata.with_segments(partition.id(), |segments| {
+            segments.containing(offset).cloned().collect()
         });
-        for segment in &candidates {
-            let advances_log = segment.offsets.end > position.offset;
-            if advances_log
-                && self
-                    .is_in_log_of(&peer, partition, position, segment)
-                    .await?
+
+        for segment in candidates {
+            if segment.offsets.end <= position.offset {
+                continue;
+            }
+            if self
+                .is_in_log_of(leader, partition, position, &segment)
+                .await?
             {
-                return self.prefix_after(partition, segment).await;
+                return Ok(segment);
             }
         }
 
-        Err(TierError::NoSegment(last_skipped))
+        Err(TierError::NoSegment(offset))
     }
 
     /// Returns whether all records of a segment belong to the log of the leader. After an unclean

@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use reqwest::{Certificate, NoProxy, Proxy};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::limits::{STALL_TIMEOUT, stall_timeout};
+use crate::limits::{STALL_TIMEOUT, stall_timeout, transfer_time};
 
 /// Unit in which the progress of an upload is observed.
 const PIECE_BYTES: usize = 64 << 10;
@@ -101,35 +101,37 @@ struct Service {
 /// A factor for the time that the bytes in the socket buffer may take. An upload that times out
 /// cannot be told from one on a very slow link, so it doubles the factor for the next attempts. A
 /// fast upload resets it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Slowness {
-    /// 0 counts as 1.
     factor: AtomicU64,
+}
+
+impl Default for Slowness {
+    fn default() -> Self {
+        Self {
+            factor: AtomicU64::new(1),
+        }
+    }
 }
 
 impl Slowness {
     fn factor(&self) -> u64 {
-        self.factor.load(Ordering::Relaxed).max(1)
+        self.factor.load(Ordering::Relaxed)
     }
 
-    /// Records the end of an upload. `factor` is the one that it has used. `duration` is `None` if
-    /// it has timed out.
-    fn record(&self, factor: u64, size_bytes: u64, duration: Option<Duration>) {
-        // A request of one piece says nothing about the speed of the link.
-        if size_bytes <= PIECE_BYTES as u64 {
-            return;
-        }
-
-        let Some(duration) = duration else {
-            let doubled = (2 * factor).min(SLOWNESS_MAX);
+    /// Doubles the factor that an upload has used. A request of one piece is ignored, because it
+    /// says nothing about the speed of the link.
+    fn record_timeout(&self, used_factor: u64, size_bytes: u64) {
+        if size_bytes > PIECE_BYTES as u64 {
+            let doubled = (2 * used_factor).min(SLOWNESS_MAX);
             self.factor.store(doubled, Ordering::Relaxed);
-            return;
-        };
+        }
+    }
 
-        // `stall_timeout` is `STALL_TIMEOUT` plus the time for the bytes at an assumed minimum
-        // rate. The upload was fast if it has beaten that rate.
-        let was_fast = STALL_TIMEOUT + duration < stall_timeout(size_bytes);
-        if was_fast {
+    /// Resets the factor if an upload of several pieces was faster than the rate that the timeouts
+    /// assume.
+    fn record_success(&self, size_bytes: u64, duration: Duration) {
+        if size_bytes > PIECE_BYTES as u64 && duration < transfer_time(size_bytes) {
             self.factor.store(1, Ordering::Relaxed);
         }
     }
@@ -147,14 +149,8 @@ impl HttpService for Service {
         let size_bytes = body.content_length() as u64;
         let factor = self.slowness.factor();
 
-        // S3, GCS and Azure each mark a copy inside the store with such a header.
-        let is_copy = head
-            .headers
-            .keys()
-            .any(|name| name.as_str().ends_with("-copy-source"));
-        let first_timeout = if is_copy { COPY_TIMEOUT } else { STALL_TIMEOUT };
         let start = Instant::now();
-        let deadline = Arc::new(Mutex::new(start + first_timeout));
+        let deadline = Arc::new(Mutex::new(start + first_timeout(&head.headers)));
 
         // A body of one piece has no progress to observe.
         let body = match body.as_bytes().cloned() {
@@ -166,7 +162,7 @@ impl HttpService for Service {
         *request.body_mut() = Some(body);
 
         let Some(response) = until_deadline(&deadline, self.client.execute(request)).await else {
-            self.slowness.record(factor, size_bytes, None);
+            self.slowness.record_timeout(factor, size_bytes);
             // The library does not repeat a request after this kind of error, so the caller reports
             // the first timeout.
             return Err(stalled(HttpErrorKind::Unknown));
@@ -174,13 +170,21 @@ impl HttpService for Service {
 
         let response = response.map_err(failed)?;
         if response.status().is_success() {
-            self.slowness
-                .record(factor, size_bytes, Some(start.elapsed()));
+            self.slowness.record_success(size_bytes, start.elapsed());
         }
 
         let response = hyper::Response::<reqwest::Body>::from(response);
         Ok(response.map(|body| with_stall_timeout(body.map_err(failed))))
     }
+}
+
+/// Returns the time that a request with these headers may take without any progress.
+fn first_timeout(headers: &hyper::HeaderMap) -> Duration {
+    // S3, GCS and Azure each mark a copy inside the store with such a header.
+    let is_copy = headers
+        .keys()
+        .any(|name| name.as_str().ends_with("-copy-source"));
+    if is_copy { COPY_TIMEOUT } else { STALL_TIMEOUT }
 }
 
 /// Waits for `response`, or returns `None` if `deadline` passes first. An [`ObservedBody`] may move
@@ -368,10 +372,13 @@ mod tests {
                 .await
                 .map(|()| start.elapsed());
             assert_eq!(duration.is_some(), is_successful);
-            slowness.record(factor, BYTES, duration);
+            match duration {
+                Some(duration) => slowness.record_success(BYTES, duration),
+                None => slowness.record_timeout(factor, BYTES),
+            }
         }
 
-        slowness.record(slowness.factor(), BYTES, Some(Duration::from_secs(1)));
+        slowness.record_success(BYTES, Duration::from_secs(1));
         assert_eq!(slowness.factor(), 1);
     }
 

@@ -173,37 +173,6 @@ impl Weighted for Layout {
     }
 }
 
-/// Selects the `entries` at which extents start, so that these have at most `extent_bytes` where
-/// the entries permit it. `first` and `end` are the bounds of the segment.
-fn select_starts(
-    entries: impl Iterator<Item = IndexEntry>,
-    first: IndexEntry,
-    end: IndexEntry,
-    extent_bytes: u64,
-) -> Vec<IndexEntry> {
-    let inside = entries.filter(|entry| entry.offset < end.offset && entry.position < end.position);
-
-    let mut starts = vec![first];
-    let mut start = first;
-    let mut previous = first;
-    for entry in inside.chain([end]) {
-        // The offset index has no checksum, so its entries may be out of order.
-        if entry.offset <= previous.offset || entry.position <= previous.position {
-            continue;
-        }
-
-        // If the extent cannot reach this entry, the next one starts at the previous entry. If that
-        // is the start of this extent, there is no boundary to cut at, and the extent gets larger.
-        if entry.position - start.position > extent_bytes && previous != start {
-            starts.push(previous);
-            start = previous;
-        }
-        previous = entry;
-    }
-
-    starts
-}
-
 impl Tier {
     /// Downloads the manifest and the offset index of a segment, and divides it into extents.
     pub(crate) async fn load_layout(
@@ -217,34 +186,39 @@ impl Tier {
         let manifest = self.store.manifest(&name.key(MANIFEST)).await?;
         let tier = self.clone();
         let layout = self
-            .decode(move || tier.undivided_layout(segment, name, &manifest))
+            .run_cpu_work(move || tier.undivided_layout(segment, name, &manifest))
             .await?;
 
+        // A small segment stays a single extent, which saves the download of its index.
+        if layout.decoder.file_bytes <= layout.extent_bytes() {
+            return Ok(layout);
+        }
+        self.divide_into_extents(layout).await
+    }
+
+    /// Replaces the single extent of `layout` by extents of the target size.
+    async fn divide_into_extents(self: &Arc<Self>, layout: Layout) -> Result<Layout> {
         let extent_bytes = layout.extent_bytes();
         let first = IndexEntry::new(layout.segment.offsets.start, 0);
         let end = IndexEntry::new(layout.segment.offsets.end, layout.decoder.file_bytes);
 
-        // A small segment stays a single extent, which saves the download of its index.
-        if end.position <= extent_bytes {
-            return Ok(layout);
-        }
-
+        // Step 1: reduce the offset index to about one entry per extent.
         let index = self.index(&layout, IndexKind::Offset).await?;
         let select = move || {
             let entries = offset_entries(&index, first.offset)
                 .map(|(offset, position)| IndexEntry::new(offset, position));
             Ok(select_starts(entries, first, end, extent_bytes))
         };
-        let indexed = self.decode(select).await?;
+        let indexed = self.run_cpu_work(select).await?;
 
-        let layout = Arc::new(layout);
-        let entries = self.fill_index_gaps(&layout, &indexed, end).await?;
-
-        // The scans have shared the layout with their decoding threads, which have ended.
-        let layout = Arc::into_inner(layout)
+        // Step 2: scan the batches where these entries are too far apart. The downloads share the
+        // layout with their decoding threads, so it is in an `Arc` until they have ended.
+        let shared_layout = Arc::new(layout);
+        let entries = self.fill_index_gaps(&shared_layout, &indexed, end).await?;
+        let layout = Arc::into_inner(shared_layout)
             .ok_or_else(|| TierError::local("the layout is still in use"))?;
 
-        // The starts are selected again, now with the scanned entries.
+        // Step 3: select the final starts from the indexed and the scanned entries.
         let extents = select_starts(entries.into_iter(), first, end, extent_bytes)
             .into_iter()
             .map_while(|start| ExtentBounds::new(start, first.offset))
@@ -341,20 +315,55 @@ impl Tier {
                 let Ok(batch) = AnyBatch::parse(rest) else {
                     return Ok(starts);
                 };
-                if position == piece.start {
+                let is_first_of_piece = position == piece.start;
+                if is_first_of_piece {
                     starts.push(IndexEntry::new(batch.last_offset(), position));
                 }
                 position += batch.size_bytes() as u64;
             }
 
-            // The rest of the range is too short for a header.
-            if position == piece.start {
+            // A piece without a batch means that the rest of the range is too short for a header.
+            let has_advanced = position > piece.start;
+            if !has_advanced {
                 break;
             }
         }
 
         Ok(starts)
     }
+}
+
+/// Selects the `entries` at which extents start, so that these have at most `extent_bytes` where
+/// the entries permit it. `first` and `end` are the bounds of the segment.
+fn select_starts(
+    entries: impl Iterator<Item = IndexEntry>,
+    first: IndexEntry,
+    end: IndexEntry,
+    extent_bytes: u64,
+) -> Vec<IndexEntry> {
+    let inside = entries.filter(|entry| entry.offset < end.offset && entry.position < end.position);
+
+    let mut starts = vec![first];
+    let mut extent_start = first;
+    let mut previous = first;
+    for entry in inside.chain([end]) {
+        // The offset index has no checksum, so its entries may be out of order.
+        if entry.offset <= previous.offset || entry.position <= previous.position {
+            continue;
+        }
+
+        // An extent that would exceed its size ends at the previous entry. If it also starts there,
+        // it has no boundary to cut at, and stays too large.
+        let is_too_large = entry.position - extent_start.position > extent_bytes;
+        let has_boundary = previous != extent_start;
+        if is_too_large && has_boundary {
+            starts.push(previous);
+            extent_start = previous;
+        }
+        previous = entry;
+    }
+
+    starts
 }
 
 #[cfg(test)]

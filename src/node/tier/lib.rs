@@ -12,11 +12,13 @@
 //! 2. The object store: `store`, `backend`, `http`, `signing` and `transfers`.
 //! 3. The write path: `tasks` (which partitions need work), `maintenance` (retention and deletion),
 //!    `completeness`, `copy` and `upload`.
-//! 4. The read path: `read`, `layout`, `extent`, `download`, `schedule`, `cache` and `follower`.
+//! 4. The read path: `read`, `layout`, `extent`, `download`, `schedule`, `read_ahead`, `cache`,
+//!    `aborts`, `timestamp_search` and `follower`.
 //! 5. Status and tools: `waits`, `inventory` and `restore`.
 
 #![deny(clippy::indexing_slicing)]
 
+mod aborts;
 mod backend;
 mod cache;
 mod completeness;
@@ -34,12 +36,14 @@ mod maintenance;
 mod metadata;
 mod ranges;
 mod read;
+mod read_ahead;
 mod restore;
 mod schedule;
 mod segments;
 mod signing;
 mod store;
 mod tasks;
+mod timestamp_search;
 mod transfers;
 mod upload;
 mod waits;

@@ -28,7 +28,8 @@ pub fn stall_timeout(unobserved_bytes: u64) -> Duration {
     STALL_TIMEOUT + transfer_time(unobserved_bytes)
 }
 
-fn transfer_time(unobserved_bytes: u64) -> Duration {
+/// Returns the time that these bytes are assumed to take.
+pub fn transfer_time(unobserved_bytes: u64) -> Duration {
     Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND)
 }
 

@@ -1,7 +1,11 @@
 //! The periodic work of a tiered partition. Every replica learns which of its segments are copied.
 //! The leader also applies total retention, deletes segments and copies new ones.
 //!
-//! A segment is deleted in three steps: the log start offset passes it, its state becomes
+//! The entry point is `Tier::maintain`. It reads the metadata topic, checks that the log lacks no
+//! records, and then repeats a *step* until no work is left. In each step, the leader verifies the
+//! store, deletes a batch of segments, and copies one segment.
+//!
+//! A segment is deleted in three stages: the log start offset passes it, its state becomes
 //! DeleteStarted, and its objects are removed. Any leader can continue after any of them.
 //!
 //! Terms:
@@ -55,6 +59,15 @@ impl Progress {
     }
 }
 
+/// The outcome of [`Tier::delete_and_copy`].
+#[derive(Default)]
+struct Step {
+    /// Whether a segment was deleted or copied, so that more work may be due.
+    has_advanced: bool,
+    /// A failed deletion does not fail the step, because it must not stop the copies.
+    deletion_error: Option<TierError>,
+}
+
 /// The number and the size of some remote segments, for the metrics.
 #[derive(Default)]
 struct Totals {
@@ -81,14 +94,14 @@ impl Tier {
         progress: &mut Progress,
     ) -> Result<()> {
         let id = partition.id();
-        if let Err(error) = self.metadata.catch_up_for(id).await {
-            // Nothing can be copied, but the metrics and the status must still show the growing
-            // lag.
+        let catch_up_result = self.metadata.catch_up_for(id).await;
+        if catch_up_result.is_err() {
+            // Nothing can be copied, but the metrics must still show the growing lag, and the
+            // status must show the error as the reason why the next copy waits.
             let next = self.refresh_copy_state(partition, progress).await?;
             let wait = self.begin_copy_wait(partition, next.as_ref());
-            let failure = Err(error);
-            self.end_copy_wait(id, wait, &failure);
-            return failure;
+            self.end_copy_wait(id, wait, &catch_up_result);
+            return catch_up_result;
         }
 
         // If `ottla tier restore` has filled the topic, its empty log moves to the end of these
@@ -100,26 +113,25 @@ impl Tier {
         // A leader that lacks records which other replicas still have fails here, before it copies
         // anything. If it copied later segments, a replica that runs Apache Kafka would assume that
         // the earlier ones are copied too.
-        let missing = self.compare_with_remote(partition).await?;
-        self.compare_with_replicas(partition, missing).await?;
+        let offsets_in_neither_tier = self.compare_with_remote(partition).await?;
+        self.compare_with_replicas(partition, offsets_in_neither_tier)
+            .await?;
 
-        let mut deletion_error = None;
-        let mut has_more = true;
-        while has_more {
-            let next = self.refresh_copy_state(partition, progress).await?;
-            let wait = self.begin_copy_wait(partition, next.as_ref());
-            let step = self
-                .delete_and_copy(partition, next, progress, &mut deletion_error)
-                .await;
-            self.end_copy_wait(id, wait, &step);
-            has_more = step?;
+        // After a failed deletion, the remaining steps only copy.
+        let mut deletion_error: Option<TierError> = None;
+        loop {
+            let may_delete = deletion_error.is_none();
+            let step = self.run_step(partition, progress, may_delete).await?;
+            deletion_error = deletion_error.or(step.deletion_error);
+            if !step.has_advanced {
+                break;
+            }
         }
 
         if !partition.is_leader() {
             return Ok(());
         }
 
-        // A failed deletion is reported only now, so that it does not stop the copies.
         if let Some(error) = deletion_error {
             return Err(error);
         }
@@ -127,6 +139,24 @@ impl Tier {
         let tier = self.clone();
         let partition = partition.clone();
         spawn_blocking(move || tier.check_complete(&partition)).await?
+    }
+
+    /// Finds the next segment to copy, and runs one step. The status reports the step as the wait
+    /// for that copy.
+    async fn run_step(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        progress: &mut Progress,
+        may_delete: bool,
+    ) -> Result<Step> {
+        let next = self.refresh_copy_state(partition, progress).await?;
+
+        let wait = self.begin_copy_wait(partition, next.as_ref());
+        let step = self
+            .delete_and_copy(partition, next, progress, may_delete)
+            .await;
+        self.end_copy_wait(partition.id(), wait, &step);
+        step
     }
 
     /// Updates the tiered end, the metrics and the wait for a transaction. Returns the segment that
@@ -158,45 +188,42 @@ impl Tier {
         }
     }
 
-    /// Deletes some segments, and copies `next`. Returns whether there may be more work.
-    ///
-    /// A failed deletion does not fail the call. It sets `deletion_error`, and later calls then
-    /// only copy.
+    /// Deletes some segments if `may_delete` is set, and copies `next`. Does nothing on a follower.
     async fn delete_and_copy(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         next: Option<DueSegment>,
         progress: &mut Progress,
-        deletion_error: &mut Option<TierError>,
-    ) -> Result<bool> {
+        may_delete: bool,
+    ) -> Result<Step> {
+        let mut step = Step::default();
         if !partition.is_leader() {
-            return Ok(false);
+            return Ok(step);
         }
 
         // A file system can be unmounted at any time, so each copy is preceded by a check.
-        if !progress.is_store_verified || next.is_some() {
-            self.verify_store(partition, next.is_some()).await?;
+        let will_copy = next.is_some();
+        if will_copy || !progress.is_store_verified {
+            self.verify_store(partition, will_copy).await?;
             progress.is_store_verified = true;
         }
 
-        // A store that denies deletions must not stop the copies.
-        let mut has_deleted = false;
-        if deletion_error.is_none() {
+        if may_delete {
             match self.expire(partition).await {
-                Ok(deleted) => has_deleted = deleted,
-                Err(error) => *deletion_error = Some(error),
+                Ok(has_deleted) => step.has_advanced = has_deleted,
+                Err(error) => step.deletion_error = Some(error),
             }
         }
 
         // Retention may just have deleted the records of the next segment.
         let next = next.filter(|next| next.offsets.end > partition.log().log_start_offset());
-        let Some(next) = next else {
-            return Ok(has_deleted);
-        };
+        if let Some(next) = next {
+            self.copy_and_check(partition, next.offsets.start, progress)
+                .await?;
+            step.has_advanced = true;
+        }
 
-        self.copy_and_check(partition, next.offsets.start, progress)
-            .await?;
-        Ok(true)
+        Ok(step)
     }
 
     /// Copies the segment at `base_offset`, counts the attempt in the metrics, and checks that the
@@ -246,7 +273,8 @@ impl Tier {
     fn check_tiered_end_advances(&self, partition: &Partition, base_offset: i64) -> Result<()> {
         let log = partition.log();
 
-        // The tiered end is below the copied segment if the offsets before it have no copy.
+        // Earlier offsets may have no copy, in which case the tiered end of the log is below this
+        // segment and cannot advance. The check then starts at the segment itself.
         let previous_end = log.tiered_end().max(base_offset);
         let lineage = Lineage::of(&log);
 
@@ -262,7 +290,8 @@ impl Tier {
         Ok(())
     }
 
-    /// Updates the log and the metrics from the metadata. Returns the next segment to copy. Blocks.
+    /// Derives the tiered end from the metadata, and passes it to the log and the metrics. Returns
+    /// the first segment after it that is due for a copy. Blocks.
     pub(crate) fn update_tiered_end(&self, partition: &Partition) -> Result<Option<DueSegment>> {
         let log = partition.log();
         let is_leader = partition.is_leader();
@@ -280,11 +309,19 @@ impl Tier {
         }
         log.set_tiered_end(end, truncations);
 
-        // Only the leader copies segments, and reports their totals.
+        // Only the leader copies segments.
         let due = match log.config().remote {
             Some(config) if is_leader => due_segments(&log, &config, self.clock.now_ms())?,
             _ => Vec::new(),
         };
+        self.update_segment_metrics(partition, is_leader, &due);
+
+        Ok(due.into_iter().next())
+    }
+
+    /// Reports the segments that are stored, being deleted, and `due` for a copy. A follower
+    /// reports zeros.
+    fn update_segment_metrics(&self, partition: &Partition, is_leader: bool, due: &[DueSegment]) {
         let (stored, deleting) = if is_leader {
             self.metadata.with_segments(partition.id(), |segments| {
                 let stored = Totals::of(segments.finished());
@@ -303,10 +340,11 @@ impl Tier {
             stats.copy_lag_segments = due.len() as u64;
             stats.copy_lag_bytes = due.iter().map(|segment| segment.size_bytes).sum();
         });
-
-        Ok(due.into_iter().next())
     }
+}
 
+/// Checks that the configured store is the one that has the segments of the cluster.
+impl Tier {
     /// Fails if the newest segments are all missing, as they are with a wrong bucket or prefix.
     /// Copies would then be unreadable for the other brokers, and deletions would leave the objects
     /// behind.
@@ -399,7 +437,10 @@ impl Tier {
 
         Ok(())
     }
+}
 
+/// Retention and deletion.
+impl Tier {
     /// Applies total retention, and deletes some of the obsolete segments. Returns whether it has
     /// deleted any.
     async fn expire(self: &Arc<Self>, partition: &Arc<Partition>) -> Result<bool> {
@@ -414,15 +455,16 @@ impl Tier {
         .await??;
         self.set_state(id, &obsolete, State::DeleteStarted).await?;
 
-        let deleted = self.finish_deletions(id).await;
-
-        // `Ok(false)` means that there was nothing to delete, which the metrics do not count.
-        let was_attempted = deleted != Ok(false);
-        if was_attempted {
-            partition.update_remote_stats(|stats| stats.deletes.record(deleted.is_ok(), 0));
+        // The metrics count only the attempts to delete something.
+        let result = self.finish_deletions(id).await;
+        match &result {
+            Ok(false) => {}
+            Ok(true) | Err(_) => {
+                partition.update_remote_stats(|stats| stats.deletes.record(result.is_ok(), 0));
+            }
         }
 
-        deleted
+        result
     }
 
     /// Returns the next batch of segments that the log no longer needs.
@@ -436,17 +478,18 @@ impl Tier {
         // A segment normally becomes obsolete when the log start offset passes it. That may never
         // happen to a segment that an unclean election has discarded, because the new log can end
         // below it. Such a segment is deleted by its age instead.
-        //
-        // It counts as discarded if it shares no record with the log from `log_start` on.
-        let is_discarded_and_old = |segment: &RemoteSegment| {
-            segment.max_timestamp_ms < oldest_timestamp_ms
-                && lineage.common_end(segment) <= log_start.max(segment.offsets.start)
+        let is_discarded = |segment: &RemoteSegment| {
+            let first_retained = segment.offsets.start.max(log_start);
+            let shared_with_log = first_retained..lineage.common_end(segment);
+            shared_with_log.is_empty()
+        };
+        let is_expired = |segment: &RemoteSegment| {
+            let is_old = segment.max_timestamp_ms < oldest_timestamp_ms;
+            segment.offsets.end <= log_start || (is_old && is_discarded(segment))
         };
 
         self.metadata.with_segments(partition.id(), |segments| {
-            let expired = segments.finished().filter(|segment| {
-                segment.offsets.end <= log_start || is_discarded_and_old(segment)
-            });
+            let expired = segments.finished().filter(|segment| is_expired(segment));
 
             // A segment with a later leader epoch is kept. It shows that another replica has become
             // the leader without this broker knowing. That replica's log may be shorter, and may

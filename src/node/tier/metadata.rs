@@ -10,6 +10,11 @@
 //! records. No consumer runs in the background. A view advances only in a *catch-up*
 //! ([`RemoteMetadata::catch_up`]), so a broker without tiered topics reads nothing.
 //!
+//! A catch-up locks the position of the view, asks the leader for the committed end, and fetches
+//! and applies batches up to the high watermark. The batches are applied on a blocking thread,
+//! which must hold the lock (see `View::apply`). The functions of a catch-up therefore take the
+//! guard of the lock by value, and return it in a `Replayed`.
+//!
 //! If this broker leads a metadata partition, it accesses the local replica directly. Otherwise, it
 //! is a client of the leader on the inter-broker listener.
 
@@ -87,6 +92,17 @@ struct Position {
     offset: i64,
     /// Start time of the last catch-up, and its result.
     last_catch_up: Option<(Instant, Result<()>)>,
+}
+
+impl Position {
+    /// Fails if the replay has ended below `committed_end`. That happens if a new leader with a
+    /// lower high watermark has taken over after `committed_end` was read.
+    fn check_reached(&self, committed_end: i64) -> Result<()> {
+        if self.offset < committed_end {
+            return Err(TierError::metadata(ErrorCode::OffsetNotAvailable));
+        }
+        Ok(())
+    }
 }
 
 /// The outcome of a replay. The lock also comes back after a failure, so that the catch-up can
@@ -248,10 +264,16 @@ impl RemoteMetadata {
         }
 
         let started_at = Instant::now();
+
+        // Without the committed end, the catch-up cannot prove that the view is complete, and
+        // fails. It still applies the available records, which may list the segment that a reader
+        // needs.
+        let committed_end = self.committed_end(index).await;
         let Replayed {
             mut position,
             result,
-        } = self.replay_committed(index, view, position).await?;
+        } = self.replay_available(index, view, position).await?;
+        let result = result.and_then(|()| position.check_reached(committed_end?));
 
         position.last_catch_up = Some((started_at, result.clone()));
         if result.is_ok() {
@@ -261,35 +283,10 @@ impl RemoteMetadata {
         result
     }
 
-    /// Replays a metadata partition, and checks that the view has reached the committed end. A
-    /// failed replay is reported in `Replayed::result`. An `Err` means that the blocking task has
-    /// failed, and has dropped the lock.
-    async fn replay_committed(
-        &self,
-        index: i32,
-        view: &View,
-        position: OwnedMutexGuard<Position>,
-    ) -> Result<Replayed> {
-        // Without the committed end, the catch-up fails, because it cannot prove that the view is
-        // complete. It still applies the available records, which may list the segment that a
-        // reader needs.
-        let committed_end = self.committed_end(index).await;
-        let Replayed { position, result } = self.replay_available(index, view, position).await?;
-
-        let result = match (result, committed_end) {
-            (Err(error), _) | (Ok(()), Err(error)) => Err(error),
-            // The leader may have changed since `committed_end` was read, and have a lower high
-            // watermark.
-            (Ok(()), Ok(committed_end)) if position.offset < committed_end => {
-                Err(TierError::metadata(ErrorCode::OffsetNotAvailable))
-            }
-            (Ok(()), Ok(_)) => Ok(()),
-        };
-
-        Ok(Replayed { position, result })
-    }
-
     /// Fetches and applies records until the view reaches the high watermark of a fetch response.
+    ///
+    /// A failed fetch is reported in `Replayed::result`. The function itself fails only if the
+    /// blocking task has failed, because the lock is then lost with it.
     async fn replay_available(
         &self,
         index: i32,

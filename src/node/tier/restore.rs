@@ -231,7 +231,7 @@ impl RemoteStore {
         let mut end_offsets: HashMap<_, _> = replayed
             .of_log(0..lineage.end_offset, &lineage)
             .into_iter()
-            .map(|(segment, end)| (segment.id, end))
+            .map(|located| (located.segment.id, located.end_offset))
             .collect();
 
         // The new leader continues after `last`, so it is kept even if other segments cover it.
@@ -404,11 +404,11 @@ impl Tier {
             let segments = tier.metadata.with_segments(id, |segments| {
                 segments.of_log(0..lineage.end_offset, &lineage)
             });
-            let (first, _) = segments
+            let first = segments
                 .first()
                 .ok_or(TierError::NoSegment(last.offsets.start))?;
 
-            Ok(partition.continue_after_remote(first.offsets.start, &prefix)?)
+            Ok(partition.continue_after_remote(first.segment.offsets.start, &prefix)?)
         })
         .await?
     }

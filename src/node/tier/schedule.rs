@@ -4,18 +4,32 @@
 //!
 //! A cache that evicts for each new download would, with more readers than memory, evict extents
 //! before they are read. So a download waits in a queue instead, until the link has room and its
-//! memory is free. An extent is protected from eviction by a lease, which each read renews, and
-//! which ends soon after the last batch is read.
+//! memory is free. Each extent has a slot, which passes through three stages:
 //!
-//! An extent passes through the stages `Queued`, `Loading` and `Ready`. A *read-ahead* downloads an
-//! extent that no reader has requested yet. It skips the queue, but uses only spare memory and
-//! bandwidth. Its *window* is the number of extents that are downloaded ahead of one reader.
+//! ```text
+//! request --> Queued --admit--> Loading --finish--> Ready --> evicted or expired
+//!                                  ^
+//! try_admit_ahead -----------------'
+//! ```
+//!
+//! A *read-ahead* downloads an extent that no reader has requested yet. It skips the queue, but
+//! uses only spare memory and bandwidth. Its *window* is the number of extents that are downloaded
+//! ahead of one reader.
+//!
+//! Readers do not report that they have left, so a slot is protected only by a *lease*. Each
+//! request renews the lease, and it ends soon after the last batch is read. A slot is removed for
+//! one of three reasons:
+//!
+//! | Reason                              | Rule                               |
+//! |-------------------------------------|------------------------------------|
+//! | A queued download needs its memory. | `Slot::is_evictable_by_queue`      |
+//! | A read-ahead needs its memory.      | `Slot::is_evictable_by_read_ahead` |
+//! | It is no longer requested.          | `Slot::has_expired`                |
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 use std::mem;
 use std::num::NonZero;
-use std::ops::Range;
 use std::time::Duration;
 
 use lru::LruCache;
@@ -30,14 +44,14 @@ pub const LEASE: Duration = Duration::from_secs(2);
 /// Lease after the last batch is read. It is not zero, because a fetch reads the extent again if
 /// another of its partitions needs the disk.
 const FINAL_LEASE: Duration = Duration::from_millis(250);
-/// This duration has three uses:
-///
-/// - It is the lease of an extent whose previous download was evicted before its reader returned.
-/// - No lease lasts longer than this after the download, however often it is renewed.
-/// - An extent that is unused for this long is dropped, unless a reader still expects it.
+/// Lease of an extent whose previous download was evicted before its reader returned.
 const LONG_LEASE: Duration = Duration::from_secs(30);
-/// Time after which an unused extent is evicted even for a read-ahead.
-const ABANDONED: Duration = Duration::from_secs(10);
+/// Time after its download at which the lease of an extent ends, however often it is renewed.
+const LEASE_TOTAL_MAX: Duration = LONG_LEASE;
+/// Time after its last request at which an extent is evicted even for a read-ahead.
+const ABANDONED_AFTER: Duration = Duration::from_secs(10);
+/// Time after its last request at which an extent is dropped even if its memory is not needed.
+const EXPIRED_AFTER: Duration = LONG_LEASE;
 /// Time after which a failed download is repeated.
 pub const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum number of queued downloads, and of extents in memory.
@@ -45,9 +59,6 @@ const SLOTS_MAX: NonZero<usize> = NonZero::new(4096).unwrap();
 /// Limits for the number of extents that are read ahead for one reader.
 const WINDOW_MIN: usize = 2;
 const WINDOW_MAX: usize = 64;
-/// Limit for the read-ahead, relative to the extents that the reader has read. It is wasted when
-/// the reader stops.
-const READ_AHEAD_PERCENT: usize = 30;
 /// The initial and the lowest limit for the bytes in flight. See [`InFlight`].
 const IN_FLIGHT_BYTES_FIRST: u64 = 8 << 20;
 const IN_FLIGHT_BYTES_MIN: u64 = 2 << 20;
@@ -63,23 +74,26 @@ pub struct Schedule<K, J, V> {
     slots: HashMap<K, Slot<J, V>>,
     /// The slots in [`Stage::Queued`], in the order of their first request.
     queue: VecDeque<K>,
-    /// Time of the last request for a queued download. A lease counts as ended only if it had ended
-    /// by this time. Otherwise, when a reader pauses, its leases would run out, and its own queued
-    /// downloads would evict the extents that it has not read yet.
-    demanded_at: Option<Instant>,
+    /// Time of the last request for any download in `queue`.
+    queue_requested_at: Option<Instant>,
 
     /// The extents that were requested, and were dropped before any read.
-    missed: LruCache<K, ()>,
+    dropped_unread: LruCache<K, ()>,
     /// Limits the memory of the extents that have a [`LONG_LEASE`].
     long_leases: Budget,
-    /// The error of each extent whose last download has failed, and the time of the failure.
-    failures: LruCache<K, (TierError, Instant)>,
+    /// The extents whose last download has failed.
+    failures: LruCache<K, Failure>,
+}
+
+struct Failure {
+    error: TierError,
+    failed_at: Instant,
 }
 
 /// The sizes of a download.
 #[derive(Clone, Copy)]
 pub struct Cost {
-    /// Bytes on the link. Zero once the download has been silent.
+    /// Bytes on the link. [`Schedule::record_silence`] resets them to zero.
     pub stored_bytes: u64,
     /// Memory during the download.
     pub peak_bytes: u64,
@@ -99,8 +113,10 @@ struct Slot<J, V> {
     window: Option<usize>,
     /// Whether a reader has waited for the download.
     is_awaited: bool,
+    /// Whether a read of this extent has triggered the read-ahead of the following ones.
     has_started_read_ahead: bool,
-    /// Held until the first read by an extent that has a `LONG_LEASE`.
+    /// Set if the extent has a `LONG_LEASE`, which lasts until its first read. The permit is its
+    /// share of `Schedule::long_leases`.
     long_lease: Option<OwnedSemaphorePermit>,
 }
 
@@ -119,6 +135,12 @@ enum Usage {
     Finished,
     /// The reader has continued after the extent.
     Released,
+}
+
+impl Usage {
+    fn has_reached_end(self) -> bool {
+        matches!(self, Self::Finished | Self::Released)
+    }
 }
 
 /// How far a single read has advanced in an extent.
@@ -141,48 +163,6 @@ pub enum Lookup<V> {
     Failed(TierError),
 }
 
-impl<J, V> Slot<J, V> {
-    fn lease(&self) -> Duration {
-        match self.usage {
-            Usage::Unread if self.long_lease.is_some() => LONG_LEASE,
-            Usage::Unread | Usage::Reading => LEASE,
-            Usage::Finished => FINAL_LEASE,
-            Usage::Released => Duration::ZERO,
-        }
-    }
-
-    /// Returns the end of the lease, or `None` unless the extent is in memory. Renewals are capped,
-    /// so that a reader that never advances cannot keep the memory forever.
-    fn lease_end(&self) -> Option<Instant> {
-        let Stage::Ready { loaded_at, .. } = self.stage else {
-            return None;
-        };
-
-        let renewed_end = self.used_at + self.lease();
-        Some(renewed_end.min(loaded_at + LONG_LEASE))
-    }
-
-    /// Returns whether a reader has waited for the extent, and has not read it yet.
-    fn is_expected(&self) -> bool {
-        self.is_awaited && self.usage == Usage::Unread
-    }
-
-    /// Returns whether the extent was read to its end, and its lease has ended.
-    fn is_done(&self, now: Instant) -> bool {
-        matches!(self.usage, Usage::Finished | Usage::Released)
-            && self.used_at + self.lease() <= now
-    }
-
-    /// Returns whether the slot is dropped even if no other download needs its memory.
-    fn has_expired(&self, now: Instant) -> bool {
-        match self.stage {
-            Stage::Queued(_) => self.used_at + self.lease() <= now,
-            Stage::Loading => false,
-            Stage::Ready { .. } => !self.is_expected() && self.used_at + LONG_LEASE <= now,
-        }
-    }
-}
-
 impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     pub fn new(capacity_bytes: u64) -> Self {
         Self {
@@ -191,15 +171,15 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             in_flight: InFlight::new(IN_FLIGHT_BYTES_FIRST, IN_FLIGHT_BYTES_MIN),
             slots: HashMap::new(),
             queue: VecDeque::new(),
-            demanded_at: None,
-            missed: LruCache::new(SLOTS_MAX),
+            queue_requested_at: None,
+            dropped_unread: LruCache::new(SLOTS_MAX),
             long_leases: Budget::new(capacity_bytes / 4),
             failures: LruCache::new(SLOTS_MAX),
         }
     }
 
-    /// Returns an extent and renews its lease, or queues its download. Call [`Self::admit`]
-    /// afterwards if `job` was called.
+    /// Returns an extent and renews its lease. If the extent has no slot, queues the download that
+    /// `job` returns. [`Self::admit`] must then be called to start it.
     pub fn request(
         &mut self,
         key: K,
@@ -207,20 +187,21 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         now: Instant,
         job: impl FnOnce() -> J,
     ) -> Lookup<V> {
-        let (error, failed_at) = self.failures.get(&key).cloned().unzip();
+        let failure = self.failures.get(&key);
+        let is_backing_off = failure.is_some_and(|failure| now < failure.failed_at + RETRY_BACKOFF);
+        let error = failure.map(|failure| failure.error.clone());
 
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.used_at = now;
             match &slot.stage {
                 Stage::Ready { extent, .. } => {
-                    // A finished extent is needed again. An unread one stays so until
-                    // `record_read`, because the request may not get to read it.
-                    if slot.usage != Usage::Unread {
+                    // An extent that is requested again after its end gets the full lease back.
+                    if slot.usage.has_reached_end() {
                         slot.usage = Usage::Reading;
                     }
                     return Lookup::Ready(extent.clone());
                 }
-                Stage::Queued(_) => self.demanded_at = Some(now),
+                Stage::Queued(_) => self.queue_requested_at = Some(now),
                 Stage::Loading => {}
             }
 
@@ -228,7 +209,6 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             return Lookup::Pending(error);
         }
 
-        let is_backing_off = failed_at.is_some_and(|at| now < at + RETRY_BACKOFF);
         if is_backing_off && let Some(error) = error {
             return Lookup::Failed(error);
         }
@@ -245,15 +225,16 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         let mut slot = self.new_slot(Stage::Queued(job), cost, now);
         slot.is_awaited = true;
 
-        // A reader that fetches rarely would otherwise miss each download of the extent.
-        let was_missed = self.missed.pop(&key).is_some();
-        if was_missed {
+        // If the previous download was dropped unread, its reader fetches rarely. With the normal
+        // lease, it would miss this download too.
+        let was_dropped_unread = self.dropped_unread.pop(&key).is_some();
+        if was_dropped_unread {
             slot.long_lease = self.long_leases.try_acquire(slot.cost.kept_bytes);
         }
 
         self.slots.insert(key, slot);
         self.queue.push_back(key);
-        self.demanded_at = Some(now);
+        self.queue_requested_at = Some(now);
     }
 
     /// Returns whether an extent is in memory, or its download is queued or in progress.
@@ -281,8 +262,9 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         let Some(others_bytes_max) = usable_bytes.checked_sub(slot.cost.peak_bytes) else {
             return false;
         };
-        let is_unused = |slot: &Slot<J, V>| slot.is_done(now) || slot.used_at + ABANDONED <= now;
-        self.evict_to(others_bytes_max, is_unused);
+        self.evict_to(others_bytes_max, |other| {
+            other.is_evictable_by_read_ahead(now)
+        });
         if self.used_bytes > others_bytes_max {
             return false;
         }
@@ -297,21 +279,16 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     pub fn admit(&mut self, now: Instant) -> Vec<J> {
         self.drop_expired(now);
 
-        let demanded_at = self.demanded_at;
+        let requested_at = self.queue_requested_at;
+        let is_evictable = |slot: &Slot<J, V>| slot.is_evictable_by_queue(requested_at, now);
 
-        // A lease must have ended by the last demand; see `demanded_at`. An extent that was read to
-        // its end needs no such protection.
-        let is_evictable = |slot: &Slot<J, V>| match (slot.lease_end(), demanded_at) {
-            (Some(lease_end), Some(demanded_at)) if lease_end <= demanded_at => true,
-            _ => slot.is_done(now),
-        };
-
+        // Downloads start in order, so the first one that does not fit blocks the others.
         let mut admitted = Vec::new();
         while self.in_flight.has_room()
             && let Some(key) = self.queue.front().copied()
             && let Some(cost) = self.slots.get(&key).map(|slot| slot.cost)
         {
-            // An extent that exceeds the capacity is the only one in memory.
+            // An extent that exceeds the capacity starts once all others are evicted.
             let others_bytes_max = self.capacity_bytes.saturating_sub(cost.peak_bytes);
             self.evict_to(others_bytes_max, is_evictable);
             if self.used_bytes > others_bytes_max {
@@ -320,14 +297,19 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
 
             self.queue.pop_front();
             self.reserve(cost);
-            if let Some(slot) = self.slots.get_mut(&key)
-                && let Stage::Queued(job) = mem::replace(&mut slot.stage, Stage::Loading)
-            {
-                admitted.push(job);
-            }
+            admitted.extend(self.start_loading(key));
         }
 
         admitted
+    }
+
+    /// Moves a queued slot to [`Stage::Loading`], and returns its download.
+    fn start_loading(&mut self, key: K) -> Option<J> {
+        let slot = self.slots.get_mut(&key)?;
+        match mem::replace(&mut slot.stage, Stage::Loading) {
+            Stage::Queued(job) => Some(job),
+            Stage::Loading | Stage::Ready { .. } => None,
+        }
     }
 
     pub fn has_queue(&self) -> bool {
@@ -337,10 +319,11 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     /// Returns the queued downloads that are dropped within half a lease unless their readers
     /// repeat the request.
     pub fn expiring(&self, now: Instant) -> impl Iterator<Item = &J> {
+        let horizon = now + LEASE / 2;
         self.slots
             .values()
             .filter_map(move |slot| match &slot.stage {
-                Stage::Queued(job) if slot.used_at + slot.lease() <= now + LEASE / 2 => Some(job),
+                Stage::Queued(job) if slot.has_expired(horizon) => Some(job),
                 _ => None,
             })
     }
@@ -378,7 +361,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
                 self.slots.insert(key, slot);
             }
             Err(error) => {
-                self.failures.put(key, (error, now));
+                let failed_at = now;
+                self.failures.put(key, Failure { error, failed_at });
             }
         }
 
@@ -386,10 +370,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     }
 
     /// Records a read of a requested extent. Returns the number of extents to read ahead, at most
-    /// once for each extent. The window doubles only if the reader was faster than the download.
-    ///
-    /// A reader counts as sequential if it has passed the middle of the extent, or has reached one
-    /// that was read ahead.
+    /// once for each extent, and only for a sequential reader.
     pub fn record_read(&mut self, key: K, progress: ReadProgress) -> Option<usize> {
         let slot = self.slots.get_mut(&key)?;
         slot.usage = match progress {
@@ -398,6 +379,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         };
         slot.long_lease = None;
 
+        // A reader counts as sequential if it has passed the middle of the extent, or has reached
+        // one that was read ahead.
         let is_past_middle = matches!(progress, ReadProgress::SecondHalf | ReadProgress::End);
         let is_sequential = is_past_middle || slot.window.is_some();
         if !is_sequential || slot.has_started_read_ahead {
@@ -407,6 +390,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
 
         let window = match slot.window {
             None => WINDOW_MIN,
+            // The reader had to wait despite the read-ahead, so the window was too small.
             Some(window) if slot.is_awaited => 2 * window,
             Some(window) => window,
         };
@@ -452,8 +436,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
 
     /// Evicts extents until at most `bytes_max` are used. Evicts none if that is impossible.
     ///
-    /// Extents are evicted in the order in which their leases end, except that those which a reader
-    /// still expects come last.
+    /// Extents are evicted in the order in which their leases end, except that those which await
+    /// their first read come last.
     fn evict_to(&mut self, bytes_max: u64, is_evictable: impl Fn(&Slot<J, V>) -> bool) {
         if self.used_bytes <= bytes_max {
             return;
@@ -465,7 +449,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             if let Some(lease_end) = slot.lease_end()
                 && is_evictable(slot)
             {
-                let order = (slot.is_expected(), lease_end);
+                let order = (slot.awaits_first_read(), lease_end);
                 candidates.push((order, *key));
                 evictable_bytes += slot.cost.kept_bytes;
             }
@@ -504,36 +488,74 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         if matches!(slot.stage, Stage::Ready { .. }) {
             self.used_bytes -= slot.cost.kept_bytes;
         }
-        if slot.is_expected() {
-            self.missed.put(key, ());
+        if slot.awaits_first_read() {
+            self.dropped_unread.put(key, ());
         }
     }
 }
 
-/// Recognizes sequential readers, which have no identity: a read that starts where an earlier one
-/// has ended continues its sequence.
-pub struct Sequences<P> {
-    /// The number of consecutive extents that have been read, by partition and by the offset at
-    /// which they end.
-    lengths: LruCache<(P, i64), usize>,
-}
+impl<J, V> Slot<J, V> {
+    /// Returns whether a queued download may take the memory of this extent: its reader has
+    /// finished it, or its lease has ended.
+    ///
+    /// The lease is compared with the last request for a queued download, and not with `now`.
+    /// Otherwise, the leases of a reader that pauses would end, and its own queued downloads would
+    /// evict the extents that it has not read yet.
+    fn is_evictable_by_queue(&self, queue_requested_at: Option<Instant>, now: Instant) -> bool {
+        if self.is_consumed(now) {
+            return true;
+        }
 
-impl<P: Eq + Hash> Default for Sequences<P> {
-    fn default() -> Self {
-        Self {
-            lengths: LruCache::new(SLOTS_MAX),
+        match (self.lease_end(), queue_requested_at) {
+            (Some(lease_end), Some(requested_at)) => lease_end <= requested_at,
+            _ => false,
         }
     }
-}
 
-impl<P: Copy + Eq + Hash> Sequences<P> {
-    /// Records the read of an extent with these offsets. Returns the largest read-ahead, in
-    /// extents.
-    pub fn extend(&mut self, partition: P, offsets: &Range<i64>) -> usize {
-        let extents = self.lengths.pop(&(partition, offsets.start)).unwrap_or(0) + 1;
-        self.lengths.put((partition, offsets.end), extents);
+    /// Returns whether a read-ahead may take the memory of this extent. No reader waits for a
+    /// read-ahead, so the end of the normal lease is not enough.
+    fn is_evictable_by_read_ahead(&self, now: Instant) -> bool {
+        self.is_consumed(now) || self.used_at + ABANDONED_AFTER <= now
+    }
 
-        extents * READ_AHEAD_PERCENT / 100
+    /// Returns whether the slot is dropped even if no other download needs its memory.
+    fn has_expired(&self, now: Instant) -> bool {
+        match self.stage {
+            Stage::Queued(_) => self.used_at + self.lease() <= now,
+            Stage::Loading => false,
+            Stage::Ready { .. } => !self.awaits_first_read() && self.used_at + EXPIRED_AFTER <= now,
+        }
+    }
+
+    /// Returns whether the extent was read to its end, and its final lease has ended.
+    fn is_consumed(&self, now: Instant) -> bool {
+        self.usage.has_reached_end() && self.used_at + self.lease() <= now
+    }
+
+    /// Returns whether a reader has waited for the extent, and has not read it yet.
+    fn awaits_first_read(&self) -> bool {
+        self.is_awaited && self.usage == Usage::Unread
+    }
+
+    /// Returns the end of the lease, or `None` unless the extent is in memory. Renewals are capped,
+    /// so that a reader that never advances cannot keep the memory forever.
+    fn lease_end(&self) -> Option<Instant> {
+        let Stage::Ready { loaded_at, .. } = self.stage else {
+            return None;
+        };
+
+        let renewed_end = self.used_at + self.lease();
+        Some(renewed_end.min(loaded_at + LEASE_TOTAL_MAX))
+    }
+
+    /// Returns the duration of the lease, which counts from `used_at`.
+    fn lease(&self) -> Duration {
+        match self.usage {
+            Usage::Unread if self.long_lease.is_some() => LONG_LEASE,
+            Usage::Unread | Usage::Reading => LEASE,
+            Usage::Finished => FINAL_LEASE,
+            Usage::Released => Duration::ZERO,
+        }
     }
 }
 
@@ -823,16 +845,5 @@ mod tests {
         ));
         assert_eq!(schedule.admit(now), [key]);
         assert!(schedule.finish(key, Ok(((), STEP)), now));
-    }
-
-    #[test]
-    fn the_read_ahead_grows_with_the_consecutive_reads() {
-        let mut sequences = Sequences::default();
-        let windows = [0, 1, 2, 3, 4, 5, 6].map(|start| sequences.extend("a", &(start..start + 1)));
-        assert_eq!(windows, [0, 0, 0, 1, 1, 1, 2]);
-
-        assert_eq!(sequences.extend("a", &(5..6)), 0, "another reader");
-        assert_eq!(sequences.extend("b", &(7..8)), 0, "another partition");
-        assert_eq!(sequences.extend("a", &(7..8)), 2);
     }
 }

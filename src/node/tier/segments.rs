@@ -118,30 +118,40 @@ impl Lineage {
     }
 
     /// Returns the offset up to which this log shares an epoch of a segment, or `None` if it has
-    /// none of its records. In the segment, the epoch lasts from `entry` to `end`.
-    fn common_end_of_epoch(&self, entry: &EpochStart, end: i64) -> Option<i64> {
-        // `in_log` is the last epoch of the log that is not above that of the segment.
-        let next = self
+    /// none of its records. In the segment, the epoch lasts from `entry` to `end_in_segment`.
+    fn common_end_of_epoch(&self, entry: &EpochStart, end_in_segment: i64) -> Option<i64> {
+        let split = self
             .epochs
-            .partition_point(|in_log| in_log.epoch <= entry.epoch);
-        let in_log = next.checked_sub(1).and_then(|index| self.epochs.get(index));
-        let end_in_log = match self.epochs.get(next) {
-            Some(next) => next.start_offset,
-            None => self.end_offset,
-        };
+            .partition_point(|known| known.epoch <= entry.epoch);
+        let (up_to_epoch, later_epochs) = self.epochs.split_at(split);
 
-        // An epoch before the first known one is accepted.
-        let has_epoch = in_log.is_none_or(|in_log| in_log.epoch == entry.epoch);
-        if !has_epoch || entry.start_offset >= end_in_log {
+        // The log has skipped the epoch. This cannot be known for one before its first epoch.
+        if up_to_epoch
+            .last()
+            .is_some_and(|last| last.epoch != entry.epoch)
+        {
             return None;
         }
 
-        Some(end.min(end_in_log))
+        let end_in_log = match later_epochs.first() {
+            Some(next) => next.start_offset,
+            None => self.end_offset,
+        };
+        if entry.start_offset >= end_in_log {
+            return None;
+        }
+
+        Some(end_in_segment.min(end_in_log))
     }
 }
 
-/// A segment of a log, and the end of the records that belong to the log.
-pub type Located = (Arc<RemoteSegment>, i64);
+/// A segment that has records of a log.
+pub struct Located {
+    pub segment: Arc<RemoteSegment>,
+    /// The end of the records that belong to the log. It is below the end of the segment if the log
+    /// lacks the later ones, as after an unclean election.
+    pub end_offset: i64,
+}
 
 /// The limits of total retention, where −1 means none.
 pub struct Retention {
@@ -261,14 +271,15 @@ impl PartitionSegments {
 
     /// Returns the restored segment with the newest records: the one with the latest leader epoch.
     ///
-    /// A segment of an earlier epoch can have higher offsets, if an unclean election has discarded
-    /// it. Once any segment is deleted, such a segment could be mistaken for the newest one, so the
-    /// result is then `None`.
+    /// The offsets alone do not identify it, because a segment that an unclean election has
+    /// discarded can have higher ones. Returns `None` once any segment was deleted: that may have
+    /// been the newest one, and a discarded segment would then take its place.
     pub fn last_restored(&self) -> Option<&Arc<RemoteSegment>> {
         if self.deleted_end != 0 {
             return None;
         }
 
+        // The restored segments come first, because the log continues after them.
         self.finished()
             .take_while(|segment| segment.is_restored)
             .max_by_key(|segment| {
@@ -297,8 +308,11 @@ impl PartitionSegments {
     /// Returns a segment that has the record of the log at `offset`.
     pub fn find(&self, offset: i64, lineage: &Lineage) -> Option<Located> {
         self.containing(offset).find_map(|segment| {
-            let end = lineage.common_end(segment);
-            (offset < end).then(|| (segment.clone(), end))
+            let end_offset = lineage.common_end(segment);
+            (offset < end_offset).then(|| Located {
+                segment: segment.clone(),
+                end_offset,
+            })
         })
     }
 
@@ -325,7 +339,7 @@ impl PartitionSegments {
         let mut located: Vec<Located> = Vec::new();
         for segment in candidates {
             let end = lineage.common_end(segment);
-            let covered_end = located.last().map_or(offsets.start, |(_, end)| *end);
+            let covered_end = located.last().map_or(offsets.start, |last| last.end_offset);
 
             // Skips a segment that the previous ones cover, or that shares no record with the log.
             if end <= covered_end.max(segment.offsets.start) {
@@ -333,8 +347,11 @@ impl PartitionSegments {
             }
 
             // A previous segment with the same start offset has no record that this one lacks.
-            located.pop_if(|(previous, _)| previous.offsets.start >= segment.offsets.start);
-            located.push((segment.clone(), end));
+            located.pop_if(|previous| previous.segment.offsets.start >= segment.offsets.start);
+            located.push(Located {
+                segment: segment.clone(),
+                end_offset: end,
+            });
         }
 
         located
@@ -346,8 +363,8 @@ impl PartitionSegments {
         let ranges = self
             .of_log(offsets.clone(), lineage)
             .into_iter()
-            .filter(|(segment, _)| !segment.may_have_aborts)
-            .map(|(segment, end)| segment.offsets.start..end.min(offsets.end));
+            .filter(|located| !located.segment.may_have_aborts)
+            .map(|located| located.segment.offsets.start..located.end_offset.min(offsets.end));
         merged(ranges)
     }
 
@@ -356,7 +373,7 @@ impl PartitionSegments {
         let mut offset = offsets.start;
         while offset < offsets.end {
             match self.find(offset, lineage) {
-                Some((_, end)) => offset = end,
+                Some(located) => offset = located.end_offset,
                 None => return Some(offset),
             }
         }
@@ -368,11 +385,11 @@ impl PartitionSegments {
     pub fn last_missing(&self, offsets: Range<i64>, lineage: &Lineage) -> Option<Range<i64>> {
         // From the last segment backwards, each one shortens the range until one leaves a gap.
         let mut missing = offsets.clone();
-        for (segment, end) in self.of_log(offsets, lineage).iter().rev() {
-            if *end < missing.end {
-                return Some(*end..missing.end);
+        for located in self.of_log(offsets, lineage).iter().rev() {
+            if located.end_offset < missing.end {
+                return Some(located.end_offset..missing.end);
             }
-            missing.end = missing.end.min(segment.offsets.start);
+            missing.end = missing.end.min(located.segment.offsets.start);
         }
 
         (!missing.is_empty()).then_some(missing)
@@ -425,13 +442,13 @@ impl PartitionSegments {
     /// from the log start offset to the local start offset.
     ///
     /// The log start offset is checkpointed and replicated with a delay. A new leader can therefore
-    /// have a log start offset below segments that its predecessor has deleted. That no segment has
-    /// the first offsets does not prove such a deletion, because their metadata could be lost.
+    /// have a log start offset below segments that its predecessor has deleted. A missing segment
+    /// alone does not prove a deletion, because its metadata could be lost.
     pub fn deleted_before(&self, remote: Range<i64>, lineage: &Lineage) -> i64 {
         let segments = self.of_log(remote.clone(), lineage);
         let first_readable = segments
             .first()
-            .map_or(remote.end, |(first, _)| first.offsets.start);
+            .map_or(remote.end, |first| first.segment.offsets.start);
         let first_epoch_start = lineage
             .epochs
             .first()
@@ -442,7 +459,8 @@ impl PartitionSegments {
         let proven_end = first_epoch_start.max(self.deleted_end);
 
         // The result never passes a readable segment, and never lowers the log start offset.
-        first_readable.min(proven_end).max(remote.start)
+        let deleted_end = proven_end.min(first_readable);
+        deleted_end.max(remote.start)
     }
 }
 
@@ -451,17 +469,25 @@ impl Retention {
     /// if the first one is retained.
     pub fn expired_end(&self, segments: &[Located]) -> Option<i64> {
         let surplus_end = self.surplus_end(segments);
-        let expired = segments.iter().take_while(|(segment, end)| {
-            let is_surplus = surplus_end.is_some_and(|surplus_end| *end <= surplus_end);
-            is_surplus || segment.max_timestamp_ms < self.oldest_timestamp_ms
-        });
 
-        expired.map(|(_, end)| *end).last()
+        let mut expired_end = None;
+        for located in segments {
+            let is_surplus = surplus_end.is_some_and(|end| located.end_offset <= end);
+            let is_too_old = located.segment.max_timestamp_ms < self.oldest_timestamp_ms;
+            if !is_surplus && !is_too_old {
+                break;
+            }
+            expired_end = Some(located.end_offset);
+        }
+
+        expired_end
     }
 
-    /// Returns the highest end of a segment after which the log still has `bytes`. The copies of
-    /// different leaders can overlap, and the size of an overlap is unknown. So only disjoint
-    /// segments count, and only those that belong to the log completely.
+    /// Returns the offset below which the segments exceed `retention.bytes`, if any do.
+    ///
+    /// The sizes are added from the newest segment backwards until they reach the limit. All older
+    /// segments are surplus. A segment counts only with its whole size, so one that overlaps a
+    /// newer segment, or belongs to the log only partly, does not count.
     fn surplus_end(&self, segments: &[Located]) -> Option<i64> {
         let limit_bytes = u64::try_from(self.bytes).ok()?;
         let mut kept_bytes = self.local_bytes;
@@ -469,17 +495,21 @@ impl Retention {
         // The start of the oldest segment that is counted so far. The loop runs from new to old.
         let mut kept_start: Option<i64> = None;
 
-        for (segment, end) in segments.iter().rev() {
-            let overlaps_kept = kept_start.is_some_and(|kept_start| *end > kept_start);
+        for Located {
+            segment,
+            end_offset,
+        } in segments.iter().rev()
+        {
+            let overlaps_kept = kept_start.is_some_and(|kept_start| *end_offset > kept_start);
             if overlaps_kept {
                 continue;
             }
 
             if kept_bytes >= limit_bytes {
-                return Some(*end);
+                return Some(*end_offset);
             }
 
-            let is_complete = *end == segment.offsets.end;
+            let is_complete = *end_offset == segment.offsets.end;
             if is_complete {
                 kept_bytes += u64::from(segment.size_bytes);
                 kept_start = Some(segment.offsets.start);
@@ -548,7 +578,7 @@ mod tests {
     fn numbers(located: impl IntoIterator<Item = Located>) -> Vec<(u128, i64)> {
         located
             .into_iter()
-            .map(|(segment, end)| (segment.id.as_u128(), end))
+            .map(|located| (located.segment.id.as_u128(), located.end_offset))
             .collect()
     }
 

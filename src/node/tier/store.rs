@@ -71,7 +71,7 @@ pub struct RemoteStore {
 
     file_requests: Arc<Semaphore>,
     /// Limits the bytes that all large uploads together have in flight.
-    uploads: Arc<Link>,
+    upload_link: Arc<Link>,
     transfers: Arc<Transfers>,
     /// Keys of probes that may still exist. The next deletions use them again, so that they do not
     /// accumulate.
@@ -95,6 +95,7 @@ impl fmt::Display for RemoteStore {
     }
 }
 
+/// Opening the store.
 impl RemoteStore {
     /// Returns `None` if tiered storage is disabled. Sends no request, so that a broker also starts
     /// during an outage. Blocks.
@@ -142,6 +143,8 @@ impl RemoteStore {
             _ => Transfers::start()
                 .map_err(|error| invalid("storage.backend.class", error.to_string()))?,
         };
+
+        // The limit starts at the parts of one upload, and never falls below one part.
         let in_flight = InFlight::new((PARTS_IN_FLIGHT * PART_BYTES) as u64, PART_BYTES as u64);
         let keys = key_ring(&settings, &plugin)?;
 
@@ -149,7 +152,7 @@ impl RemoteStore {
             objects,
             attributes,
             file_requests: Arc::new(Semaphore::new(FILE_REQUESTS_MAX)),
-            uploads: Arc::new(Link::new(in_flight)),
+            upload_link: Arc::new(Link::new(in_flight)),
             transfers: Arc::new(transfers),
             failed_probes: Mutex::default(),
             settings,
@@ -167,7 +170,10 @@ impl RemoteStore {
         self.delete(&key).await?;
         read.map(drop)
     }
+}
 
+/// Checks that a file system is mounted. An unmounted one looks like a store without objects.
+impl RemoteStore {
     /// Fails if the directory of a file system is missing. A write would create it again, and a
     /// deletion would find nothing.
     pub(crate) async fn check_root(&self) -> Result<()> {
@@ -221,7 +227,10 @@ impl RemoteStore {
     fn is_file_system(&self) -> bool {
         matches!(self.settings.backend, Backend::FileSystem { .. })
     }
+}
 
+/// The limits and the threads through which the requests pass.
+impl RemoteStore {
     /// Limits the number and the duration of the requests to a file system, which shows no progress
     /// while it transfers `bytes`. After a timeout, a request keeps its permit until it ends.
     async fn on_file_system<T: Send + 'static>(
@@ -244,7 +253,7 @@ impl RemoteStore {
         Ok(timeout(stall_timeout(bytes), limited).await??)
     }
 
-    /// Like [`Self::transfer`], for a request whose size does not extend its timeout.
+    /// Like [`Self::sized_request`], for a request whose size does not extend its timeout.
     async fn request<T: Send + 'static, F>(
         &self,
         key: &str,
@@ -253,11 +262,11 @@ impl RemoteStore {
     where
         F: Future<Output = object_store::Result<T>> + Send + 'static,
     {
-        self.transfer(key, 0, send).await
+        self.sized_request(key, 0, send).await
     }
 
     /// Sends a request that reads or writes up to `bytes`.
-    async fn transfer<T: Send + 'static, F>(
+    async fn sized_request<T: Send + 'static, F>(
         &self,
         key: &str,
         bytes: u64,
@@ -277,7 +286,10 @@ impl RemoteStore {
 
         response.map_err(failed(key))
     }
+}
 
+/// Reads.
+impl RemoteStore {
     /// Returns the name of the objects of a segment. Its custom metadata can override the key
     /// prefix.
     pub(crate) fn object_name(
@@ -357,11 +369,13 @@ impl RemoteStore {
     /// Returns up to `len` bytes from `position` on, which may be the end of the object. `position`
     /// must not be 0.
     async fn get_after(&self, key: &str, position: u64, len: u64) -> Result<Bytes> {
-        // A range must start inside the object, so the request includes the previous byte.
+        // A store rejects a range that starts at the end of the object. The request therefore
+        // starts one byte earlier, and that byte is removed from the result.
         let range = position.saturating_sub(1)..position + len;
         let bytes = self.get_at_most(key, range, Arc::default()).await?;
 
-        Ok(bytes.slice(bytes.len().min(1)..))
+        let extra_bytes = bytes.len().min(1);
+        Ok(bytes.slice(extra_bytes..))
     }
 
     /// Returns the part of `range` that the object has. Notifies `progress` whenever bytes arrive
@@ -375,7 +389,7 @@ impl RemoteStore {
         let len = range.end.saturating_sub(range.start);
         let options = GetOptions::new().with_range(Some(range));
 
-        self.transfer(key, len, |objects, path| async move {
+        self.sized_request(key, len, |objects, path| async move {
             let mut object = objects.get_opts(&path, options).await?;
             object.payload = match object.payload {
                 GetResultPayload::Stream(parts) => {
@@ -456,7 +470,10 @@ impl RemoteStore {
         let objects = self.objects.list(Some(&path(directory)?));
         Ok(objects.map_err(failed(directory)))
     }
+}
 
+/// Writes.
+impl RemoteStore {
     /// Copies an object inside the store.
     pub(crate) async fn copy(&self, from: &str, to: &str) -> Result<()> {
         let target = path(to)?;
@@ -483,12 +500,12 @@ impl RemoteStore {
     pub(crate) async fn put(&self, key: &str, bytes: Bytes) -> Result<()> {
         let options = PutOptions::from(self.attributes.clone());
         let size_bytes = bytes.len() as u64;
-        let request = self.transfer(key, size_bytes, |objects, path| async move {
+        let request = self.sized_request(key, size_bytes, |objects, path| async move {
             objects.put_opts(&path, bytes.into(), options).await
         });
 
         let written = if size_bytes >= LINK_BYTES_MIN {
-            self.uploads.transfer(size_bytes, request).await
+            self.upload_link.transfer(size_bytes, request).await
         } else {
             request.await
         };
@@ -520,12 +537,15 @@ impl RemoteStore {
         Ok(Upload::new(
             key,
             upload,
-            self.uploads.clone(),
+            self.upload_link.clone(),
             self.transfers.clone(),
             self.is_file_system(),
         ))
     }
+}
 
+/// Deletions.
+impl RemoteStore {
     /// Deletes an object. Succeeds also if it does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<()> {
         let existed = self.delete_unconfirmed(key).await?;
@@ -547,19 +567,20 @@ impl RemoteStore {
     ///
     /// The probe has a random key, because several brokers may delete the same objects.
     pub(crate) async fn confirm_deletions(&self, keys: Vec<String>) -> Result<()> {
-        let failed_probe = self.take_failed_probe();
-        let needs_probe = !keys.is_empty() || failed_probe.is_some();
-
         // A file system needs no probe, because `prepare_deletions` checks that it is mounted.
-        if self.is_file_system() || !needs_probe {
+        if self.is_file_system() {
             return Ok(());
         }
 
-        let probe = failed_probe.unwrap_or_else(|| self.probe_key());
-        self.run_probe(probe).await?;
+        // The key of a probe that has failed earlier is used again, which also removes its object.
+        let first_probe = match self.take_failed_probe() {
+            Some(failed_probe) => failed_probe,
+            None if keys.is_empty() => return Ok(()),
+            None => self.probe_key(),
+        };
+        self.run_probe(first_probe).await?;
 
-        // The probes that earlier failures have left are removed too, because no later deletion may
-        // come to do so.
+        // The other failed probes are removed now too, because this may be the last deletion.
         while let Some(probe) = self.take_failed_probe() {
             self.run_probe(probe).await?;
         }
@@ -709,7 +730,7 @@ mod tests {
             objects: Arc::new(object_store::memory::InMemory::new()),
             attributes: Attributes::new(),
             file_requests: Arc::new(Semaphore::new(1)),
-            uploads: Arc::new(Link::new(InFlight::new(1, 1))),
+            upload_link: Arc::new(Link::new(InFlight::new(1, 1))),
             failed_probes: Mutex::default(),
             transfers: Arc::default(),
             keys: KeyRing::default(),

@@ -85,7 +85,7 @@ impl Assignment {
 impl TierTasks {
     /// Must be called on the runtime.
     pub fn start(tier: Arc<Tier>) -> Arc<Self> {
-        let deletions = tier.clone().finish_interrupted_deletions();
+        let deletions = tier.clone().resume_interrupted_deletions();
         let downloads = tier.clone().run_downloads();
 
         let mut running = Running::default();
@@ -173,17 +173,10 @@ impl TierTasks {
         let leader_epoch = partition.leader_epoch();
         let config = partition.log().config().remote;
 
-        if config.is_none() {
-            // Tiered storage can only be disabled together with `remote.log.delete.on.disable`. If
-            // that setting is removed afterwards, a partition that has a task still completes the
-            // deletion.
-            let topic = &partition.name().topic;
-            let needs_deletion = has_task || is_set(image, topic, DELETE_ON_DISABLE);
-
-            // Nothing is deleted while the topic itself still asks for tiered storage.
-            if !needs_deletion || is_set(image, topic, ENABLE) {
-                return None;
-            }
+        let topic = &partition.name().topic;
+        let needs_task = config.is_some() || deletes_remote_segments(image, topic, has_task);
+        if !needs_task {
+            return None;
         }
 
         Some(Assignment {
@@ -208,10 +201,6 @@ impl TierTasks {
                     topic_id: topic.id,
                     partition: *index,
                 };
-                let metadata_index = self.tier.metadata.index_of(id);
-                let leads_metadata = previous
-                    .partition(REMOTE_LOG_METADATA_TOPIC, metadata_index)
-                    .is_some_and(|metadata| metadata.leader == node_id);
 
                 // The leader of the deleted partition starts at once. The leader of its metadata
                 // partition repeats the deletion one interval later. That covers a partition whose
@@ -219,7 +208,7 @@ impl TierTasks {
                 // show that it was tiered.
                 let delay = if is_tiered && state.leader == node_id {
                     Duration::ZERO
-                } else if leads_metadata {
+                } else if self.leads_metadata_partition(previous, id) {
                     self.tier.interval
                 } else {
                     continue;
@@ -229,6 +218,14 @@ impl TierTasks {
                 self.delete_partition(running, id, name, delay);
             }
         }
+    }
+
+    /// Returns whether this broker leads the metadata partition of `id`.
+    fn leads_metadata_partition(&self, image: &Image, id: TopicIdPartition) -> bool {
+        let index = self.tier.metadata.index_of(id);
+        image
+            .partition(REMOTE_LOG_METADATA_TOPIC, index)
+            .is_some_and(|state| state.leader == self.tier.replicas.node_id())
     }
 
     /// Starts a task that deletes all segments of a partition after `delay`. Without a delay,
@@ -245,10 +242,10 @@ impl TierTasks {
 
         self.spawn(running, async move {
             sleep(delay).await;
-            tier.record_deletion(id, &name, |_| true).await;
+            tier.record_deletion_with_retries(id, &name, |_| true).await;
             drop(unrecorded);
 
-            tier.complete_deletion(id, &name).await;
+            tier.remove_objects_with_retries(id, &name).await;
         });
     }
 
@@ -261,6 +258,19 @@ impl TierTasks {
             .tasks
             .spawn_on(critical("tiered storage", task), &self.runtime)
     }
+}
+
+/// Returns whether a partition whose log is not tiered must delete its remote segments. `has_task`
+/// is true if the partition still has a task of tiered storage.
+fn deletes_remote_segments(image: &Image, topic: &str, has_task: bool) -> bool {
+    // Nothing is deleted while the topic itself still asks for tiered storage.
+    if is_set(image, topic, ENABLE) {
+        return false;
+    }
+
+    // Tiered storage can only be disabled together with `remote.log.delete.on.disable`. If that
+    // setting is removed afterwards, a partition that has a task still completes the deletion.
+    has_task || is_set(image, topic, DELETE_ON_DISABLE)
 }
 
 /// Returns the partitions whose task may be affected by `delta`. `assigned` are those that have
@@ -414,12 +424,13 @@ impl Tier {
         let is_older = |segment: &RemoteSegment| {
             segment.copied_ms <= started_ms && !segment.is_after_epoch(leader_epoch)
         };
-        self.record_deletion(id, partition.name(), is_older).await;
-        self.complete_deletion(id, partition.name()).await;
+        self.record_deletion_with_retries(id, partition.name(), is_older)
+            .await;
+        self.remove_objects_with_retries(id, partition.name()).await;
     }
 
     /// Repeats [`Self::start_deleting`] until it succeeds.
-    async fn record_deletion(
+    async fn record_deletion_with_retries(
         &self,
         id: TopicIdPartition,
         name: &TopicPartition,
@@ -431,30 +442,30 @@ impl Tier {
         }
     }
 
-    /// Repeats [`Self::finish_all_deletions`] until it succeeds.
-    async fn complete_deletion(&self, id: TopicIdPartition, name: &TopicPartition) {
+    /// Repeats [`Self::remove_objects`] until it succeeds.
+    async fn remove_objects_with_retries(&self, id: TopicIdPartition, name: &TopicPartition) {
         let mut backoff = Backoff::default();
-        while let Err(error) = self.finish_all_deletions(id).await {
+        while let Err(error) = self.remove_objects(id).await {
             backoff.after(&error, name, self.interval).await;
         }
     }
 
     /// Removes the objects of all segments of a partition whose deletion has started.
-    async fn finish_all_deletions(&self, id: TopicIdPartition) -> Result<()> {
+    async fn remove_objects(&self, id: TopicIdPartition) -> Result<()> {
         while self.finish_deletions(id).await? {}
         Ok(())
     }
 
     /// Removes the objects whose deletion was started by a broker that has stopped since, if their
     /// topic is deleted or no longer tiered.
-    async fn finish_interrupted_deletions(self: Arc<Self>) {
+    async fn resume_interrupted_deletions(self: Arc<Self>) {
         loop {
             sleep(self.interval).await;
 
             let indexes: Vec<i32> = self.metadata.led_indexes().collect();
             for index in indexes {
                 if self.metadata.catch_up(index).await.is_ok() {
-                    self.finish_untiered_deletions(index).await;
+                    self.remove_objects_of_untiered_topics(index).await;
                 }
             }
         }
@@ -462,7 +473,7 @@ impl Tier {
 
     /// Finishes the deletions in one metadata partition, up to the first failure. Skips tiered
     /// topics, whose leaders finish their own.
-    async fn finish_untiered_deletions(&self, index: i32) {
+    async fn remove_objects_of_untiered_topics(&self, index: i32) {
         let image = self.replicas.image();
         let ids = self.metadata.partitions_in(index);
         let is_tiered = |id: &TopicIdPartition| {
@@ -471,7 +482,7 @@ impl Tier {
         };
 
         for id in ids.into_iter().filter(|id| !is_tiered(id)) {
-            if let Err(error) = self.finish_all_deletions(id).await {
+            if let Err(error) = self.remove_objects(id).await {
                 tracing::warn!(
                     %error,
                     "failed to delete the remote segments of a topic that is deleted or no longer \

@@ -179,7 +179,7 @@ impl Move {
     /// Copies the log and replaces the original. Returns false if the move was cancelled. Blocks
     /// until finished.
     pub fn run(&self) -> Result<bool, ReplicaError> {
-        let outcome = self.copy();
+        let outcome = self.copy_until_replaced();
         match outcome {
             Ok(true) => self.checkpoint(),
             Ok(false) => {}
@@ -224,7 +224,7 @@ impl Move {
     }
 
     /// Repeats [`Self::copy_and_replace`] until the move ends. Returns false if it was cancelled.
-    fn copy(&self) -> Result<bool, ReplicaError> {
+    fn copy_until_replaced(&self) -> Result<bool, ReplicaError> {
         let mut truncations = self.truncations;
         loop {
             let current = self.partition.log();
@@ -237,21 +237,33 @@ impl Move {
             }
 
             let local_start = current.local_start_offset();
-            match self.copy_and_replace(&current, truncations) {
-                Ok(Step::Again) => {}
+            let error = match self.copy_and_replace(&current, truncations) {
+                Ok(Step::Again) => continue,
                 Ok(Step::Done) => return Ok(true),
                 Ok(Step::Aborted) => return Ok(false),
-                // The original was truncated during the copy. Start again.
-                Err(_) if current.truncations() != truncations => {}
-                // Retention or DeleteRecords has advanced the log start offset past the read.
-                // Retry.
-                Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. } | ReadError::Tiered))
-                    if current.local_start_offset() > local_start => {}
-                // The read has reached damaged or missing records that the broker expects to get
-                // from another replica or from remote storage. Wait for them.
-                Err(error) if self.partition.awaits_repair(&error) => std::thread::sleep(PAUSE_MAX),
-                Err(error) => return Err(error),
+                Err(error) => error,
+            };
+
+            // An error is expected if the original was truncated during the attempt.
+            if current.truncations() != truncations {
+                continue;
             }
+
+            // Retention or DeleteRecords may have advanced the log start offset past the read.
+            let lacks_offset = matches!(
+                error,
+                ReplicaError::Read(ReadError::OffsetOutOfRange { .. } | ReadError::Tiered)
+            );
+            if lacks_offset && current.local_start_offset() > local_start {
+                continue;
+            }
+
+            // The move waits for damaged or missing records if the broker expects to get them from
+            // another replica or from remote storage.
+            if !self.partition.awaits_repair(&error) {
+                return Err(error);
+            }
+            std::thread::sleep(PAUSE_MAX);
         }
     }
 
@@ -330,7 +342,11 @@ impl Move {
     /// Copies the remaining records and swaps the logs. Appends are blocked meanwhile. Returns
     /// false if the copy does not end at the log end offset of the original.
     fn promote_copy(&self, current: &Arc<Log>) -> Result<bool, ReplicaError> {
-        while self.copy_chunk(current)? {}
+        let mut has_copied = true;
+        while has_copied {
+            has_copied = self.copy_chunk(current)?;
+        }
+
         let end = current.log_end_offset();
         if self.future.log_end_offset() != end {
             return Ok(false);
@@ -354,6 +370,49 @@ impl Move {
         Ok(true)
     }
 
+    /// Copies the next batches. Returns false if there are none left.
+    fn copy_chunk(&self, current: &Log) -> Result<bool, ReplicaError> {
+        // Configuration changes are applied only to the original.
+        self.future.set_config(current.config());
+
+        // The read continues at the end of the copy. If the original has no local records there,
+        // because the copy is new or retention has overtaken it, the read skips to the first ones.
+        let copy_end = self.future.log_end_offset();
+        let local_start = current.local_start_offset();
+        let read_offset = copy_end.max(local_start);
+        let read = current.read(&ReadOptions {
+            verify: true,
+            ..ReadOptions::new(read_offset, CHUNK_BYTES, ReadBound::LogEnd)
+        })?;
+
+        let Some(slice) = read.slice else {
+            // The original has no local records to copy, but the copy must still end at the same
+            // offset.
+            if copy_end < local_start {
+                self.restart_copy(current, local_start)?;
+            }
+            return Ok(false);
+        };
+        let batches = read_batches(current, &slice)?;
+
+        let is_first_local_chunk = read_offset == local_start;
+        if is_first_local_chunk {
+            let copy_start = copy_start_offset(&batches, local_start)?;
+            if copy_start != copy_end {
+                self.restart_copy(current, copy_start)?;
+            }
+        }
+
+        let now_ms = self.manager.clock.now_ms();
+        // The copy takes all batches of the original, whatever their leader epoch.
+        let leader_epoch_max = i32::MAX;
+        self.future
+            .append_as_follower(&batches, leader_epoch_max, now_ms)?;
+        self.manager.cluster.throttles.moved.record(batches.len());
+
+        Ok(self.future.log_end_offset() > copy_end)
+    }
+
     /// Empties the copy and lets it start at `offset`.
     ///
     /// If the log start offset is lower, the records in between are only in remote storage. The
@@ -368,53 +427,17 @@ impl Move {
             self.future.truncate_fully_and_start_at(offset)
         }
     }
+}
 
-    /// Copies the next batches. Returns false if there are none left.
-    fn copy_chunk(&self, current: &Log) -> Result<bool, ReplicaError> {
-        // Configuration changes are applied only to the original.
-        self.future.set_config(current.config());
-
-        let copied_to = self.future.log_end_offset();
-        // `from` is beyond the end of the copy if the copy is new, or if the original's log start
-        // offset has passed everything that was copied.
-        let local_start = current.local_start_offset();
-        let from = copied_to.max(local_start);
-        let read = current.read(&ReadOptions {
-            verify: true,
-            ..ReadOptions::new(from, CHUNK_BYTES, ReadBound::LogEnd)
-        })?;
-
-        let Some(slice) = read.slice else {
-            // The original has no local records to copy, but the copy must still end at the same
-            // offset.
-            if copied_to < from {
-                self.restart_copy(current, from)?;
-            }
-            return Ok(false);
-        };
-        let batches = read_batches(current, &slice)?;
-
-        if from == local_start {
-            // This is the first local batch of the original, so the copy must continue exactly
-            // where it starts. That can be before `from`, because DeleteRecords may leave the log
-            // start offset in the middle of a batch. It can also be after `from`, if compaction has
-            // left a gap: the copy then starts at `from`, like the original.
-            let first = AnyBatch::parse(&batches).map_err(AppendError::Malformed)?;
-            let start = first.first_offset(&batches).min(from);
-            if start != copied_to {
-                self.restart_copy(current, start)?;
-            }
-        }
-
-        let now_ms = self.manager.clock.now_ms();
-        // The copy takes all batches of the original, whatever their leader epoch.
-        let leader_epoch_max = i32::MAX;
-        self.future
-            .append_as_follower(&batches, leader_epoch_max, now_ms)?;
-        self.manager.cluster.throttles.moved.record(batches.len());
-
-        Ok(self.future.log_end_offset() > copied_to)
-    }
+/// Returns the offset at which the copy must start, given the first local `batches` of the
+/// original.
+///
+/// DeleteRecords can leave `local_start` in the middle of a batch. The copy then starts with that
+/// whole batch. If compaction has left a gap before the first batch, the copy starts at
+/// `local_start`, like the original.
+fn copy_start_offset(batches: &[u8], local_start: i64) -> Result<i64, ReplicaError> {
+    let first_batch = AnyBatch::parse(batches).map_err(AppendError::Malformed)?;
+    Ok(first_batch.first_offset(batches).min(local_start))
 }
 
 /// Reads a slice of a segment of `log` into memory.

@@ -27,6 +27,9 @@ use crate::{Partition, ReplicaError, ReplicaManager};
 /// `max.message.bytes`.
 pub(crate) const WRITABLE_BYTES: usize = 1 << 20;
 
+/// The default of `flush.messages`, with which no append waits for a sync.
+const FLUSH_MESSAGES_NEVER: i64 = i64::MAX;
+
 /// Whether a write to the log of a replica has failed, and no later check has succeeded.
 #[derive(Default)]
 pub(crate) struct Unwritable(AtomicBool);
@@ -66,11 +69,11 @@ impl Partition {
         tracing::info!(partition = %self.name(), "replica can write again");
         self.unwritable.0.store(false, Ordering::Release);
 
-        // Repeat a sync that may have failed. Its records are not committed until a sync succeeds,
-        // and the next append may never request one: a coordinator can wait for that commit before
-        // it appends again.
-        // `i64::MAX` is the default of `flush.messages`, with which no append waits for a sync.
-        if log.config().flush_messages < i64::MAX {
+        // With `flush.messages`, records are committed only after a sync, and the last sync may
+        // have failed. It is repeated here, because there may be no further append that requests
+        // one: a coordinator can wait for that commit before it appends again.
+        let commits_after_sync = log.config().flush_messages < FLUSH_MESSAGES_NEVER;
+        if commits_after_sync {
             self.sync();
         }
 
@@ -152,11 +155,13 @@ pub(crate) fn has_successor(broker_id: i32, state: &image::Partition) -> bool {
     state.leader >= 0 && state.isr.iter().any(|id| *id != broker_id)
 }
 
-/// Returns the directory LOST for a replica that must stay out of the ISR although it fetches.
-/// Returns `None` if it is already assigned to LOST and outside the ISR.
-pub(crate) fn as_lost(broker_id: i32, state: &image::Partition) -> Option<Uuid> {
+/// Returns the directory that a broker must report for a replica that lacks records, or `None` if
+/// the metadata is correct. Such a replica still fetches, so it needs LOST even outside the ISR.
+pub(crate) fn assignment_if_incomplete(broker_id: i32, state: &image::Partition) -> Option<Uuid> {
     let assigned = state.directory_of(broker_id)?;
-    if assigned == DIRECTORY_LOST && !state.isr.contains(&broker_id) {
+
+    let has_left_isr = assigned == DIRECTORY_LOST && !state.isr.contains(&broker_id);
+    if has_left_isr {
         return None;
     }
     Some(DIRECTORY_LOST)
@@ -172,19 +177,18 @@ pub(crate) fn assignment(
 ) -> Option<Uuid> {
     let assigned = state.directory_of(broker_id)?;
 
-    if is_unwritable && has_successor(broker_id, state) {
-        if state.isr.contains(&broker_id) {
-            return Some(DIRECTORY_LOST);
-        }
+    // An unwritable replica without a successor stays in the ISR. As LOST, it would leave the
+    // partition without a leader.
+    let belongs_outside_isr = is_unwritable && has_successor(broker_id, state);
+    if belongs_outside_isr && state.isr.contains(&broker_id) {
+        return Some(DIRECTORY_LOST);
+    }
+    if belongs_outside_isr && assigned == DIRECTORY_LOST {
         // The replica has left the ISR, and stays out until it can write.
-        if assigned == DIRECTORY_LOST {
-            return None;
-        }
+        return None;
     }
 
-    // In all other cases the replica belongs in its actual directory. This includes an unwritable
-    // replica that is the last member of the ISR: as LOST, it would leave the partition without a
-    // leader.
+    // In all other cases, the replica belongs in its actual directory.
     actual.filter(|actual| *actual != assigned)
 }
 

@@ -106,10 +106,12 @@ struct HostedTopic {
     partitions: BTreeMap<i32, Entry>,
 }
 
-/// A hosted partition, or a placeholder for one whose log could not be opened.
+/// The state of a replica that is assigned to this node.
 enum Entry {
-    Online(Arc<Partition>),
-    Offline,
+    /// The log is open. The partition is nevertheless offline if its log directory fails later.
+    Open(Arc<Partition>),
+    /// The log could not be opened, or the partition could not take its role. It is offline.
+    Failed,
 }
 
 /// A partition that is changed by a metadata delta.
@@ -127,10 +129,10 @@ struct Follower {
 }
 
 impl HostedTopic {
-    fn online(&self) -> impl Iterator<Item = Arc<Partition>> {
+    fn open_partitions(&self) -> impl Iterator<Item = Arc<Partition>> {
         self.partitions.values().filter_map(|entry| match entry {
-            Entry::Online(partition) => Some(partition.clone()),
-            Entry::Offline => None,
+            Entry::Open(partition) => Some(partition.clone()),
+            Entry::Failed => None,
         })
     }
 }
@@ -277,9 +279,9 @@ impl ReplicaManager {
     /// refreshes its metadata.
     pub fn find(&self, id: &TopicIdPartition) -> Result<Arc<Partition>, ReplicaError> {
         match self.hosted.read().entry(id) {
-            Some(Entry::Online(partition)) if partition.is_offline() => Err(ReplicaError::Offline),
-            Some(Entry::Online(partition)) => Ok(partition.clone()),
-            Some(Entry::Offline) => Err(ReplicaError::Offline),
+            Some(Entry::Open(partition)) if partition.is_offline() => Err(ReplicaError::Offline),
+            Some(Entry::Open(partition)) => Ok(partition.clone()),
+            Some(Entry::Failed) => Err(ReplicaError::Offline),
             None => Err(ReplicaError::NotLeader),
         }
     }
@@ -287,30 +289,33 @@ impl ReplicaManager {
     /// Returns the partition, even if its log directory has failed.
     fn get_even_if_offline(&self, id: &TopicIdPartition) -> Option<Arc<Partition>> {
         match self.hosted.read().entry(id) {
-            Some(Entry::Online(partition)) => Some(partition.clone()),
-            Some(Entry::Offline) | None => None,
+            Some(Entry::Open(partition)) => Some(partition.clone()),
+            Some(Entry::Failed) | None => None,
         }
     }
 
-    /// Returns all online partitions.
+    /// Returns all partitions with an open log, even if their log directory has failed.
     pub fn all(&self) -> Vec<Arc<Partition>> {
         let hosted = self.hosted.read();
         hosted
             .topics
             .values()
-            .flat_map(HostedTopic::online)
+            .flat_map(HostedTopic::open_partitions)
             .collect()
     }
 
-    /// Returns the online partitions of a topic.
+    /// Like [`Self::all`], for one topic.
     pub(super) fn of_topic(&self, name: &str) -> Vec<Arc<Partition>> {
         let hosted = self.hosted.read();
         let topic = hosted.ids.get(name).and_then(|id| hosted.topics.get(id));
-        topic.into_iter().flat_map(HostedTopic::online).collect()
+        topic
+            .into_iter()
+            .flat_map(HostedTopic::open_partitions)
+            .collect()
     }
 
-    /// Returns all online partitions and the traffic of removed ones. Every partition is in exactly
-    /// one of the two.
+    /// Returns [`Self::all`] partitions and the traffic of removed ones. Every partition is in
+    /// exactly one of the two.
     pub fn all_and_deleted(&self) -> (Vec<Arc<Partition>>, TrafficCounts) {
         // A partition is removed under this lock, so none is counted twice or not at all.
         let removed_traffic = self.removed_traffic.lock();
@@ -355,7 +360,7 @@ impl ReplicaManager {
         });
         self.create_partitions(&without_log, image);
 
-        // Only now, so that the directories of all new logs share one sync.
+        // The syncs start after all logs are created, so that the new directories share one sync.
         self.dirs.deferred_io().start_dir_syncs();
     }
 
@@ -500,7 +505,7 @@ impl ReplicaManager {
         }
     }
 
-    /// Replaces a partition by [`Entry::Offline`]. After a transient error, it is among the
+    /// Replaces a partition by [`Entry::Failed`]. After a transient error, it is among the
     /// [`Self::partitions_to_retry`].
     fn set_offline(
         &self,
@@ -522,7 +527,7 @@ impl ReplicaManager {
             tracing::error!(topic = &**name, partition = id.partition, %error, "partition offline");
         }
 
-        self.host(id, name, Entry::Offline);
+        self.host(id, name, Entry::Failed);
         if error.is_transient() {
             self.retries.lock().insert(id);
         }
@@ -537,13 +542,16 @@ impl ReplicaManager {
         config: &Arc<LogConfig>,
     ) -> Result<Arc<Partition>, ReplicaError> {
         let topic_partition = TopicPartition::new(name.clone(), id.partition);
-        let log = match self.dirs.load(&topic_partition, id.topic_id, config) {
+        let log = match self
+            .dirs
+            .get_and_configure(&topic_partition, id.topic_id, config)
+        {
             Some(log) => log,
             None => self.create_log(&topic_partition, id.topic_id, state, config)?,
         };
 
         let partition = Partition::new(id, self.cluster.clone(), log, self.threads.clone());
-        self.host(id, name, Entry::Online(partition.clone()));
+        self.host(id, name, Entry::Open(partition.clone()));
         Ok(partition)
     }
 
@@ -552,7 +560,7 @@ impl ReplicaManager {
     fn host(&self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) {
         let mut removed_traffic = self.removed_traffic.lock();
         let replaced = self.hosted.write().put(id, name, entry);
-        if let Some(Entry::Online(replaced)) = replaced {
+        if let Some(Entry::Open(replaced)) = replaced {
             *removed_traffic += replaced.traffic_counts();
         }
     }
@@ -583,13 +591,13 @@ impl ReplicaManager {
         let id = id_of(topic, index);
         self.retries.lock().remove(&id);
 
+        // The partition and its traffic move under `removed_traffic`; see `all_and_deleted`. Both
+        // locks are released before `retire`, which waits for an append whose disk may hang.
         let mut removed_traffic = self.removed_traffic.lock();
-        // Release `hosted` at once: every request needs it, and `retire` waits for an append whose
-        // disk may hang.
         let entry = self.hosted.write().remove(&id);
 
         match entry {
-            Some(Entry::Online(partition)) => {
+            Some(Entry::Open(partition)) => {
                 *removed_traffic += partition.traffic_counts();
                 drop(removed_traffic);
 
@@ -598,12 +606,12 @@ impl ReplicaManager {
                 self.cancel_move(partition.name());
                 Some(partition.log())
             }
-            // A log can exist without an online partition in two cases:
+            // A log can exist without an open partition in two cases:
             //
             // - The partition went offline after its log was opened, because a truncation failed.
             // - The log was loaded at startup, and the partition was deleted before this node
             //   registered, so it never got an entry.
-            Some(Entry::Offline) | None => {
+            Some(Entry::Failed) | None => {
                 let name = TopicPartition::new(topic.name.clone(), index);
                 self.dirs
                     .get(&name)
@@ -618,10 +626,11 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns the replicas whose log directory differs from the one in the image, with the actual
-    /// directory, even if it has failed. Checks the partitions in the delta, and all partitions if
-    /// the registration of this broker has changed: registrations contain log directories only
-    /// since `metadata.version` 3.7-IV2.
+    /// Returns the directory assignments that the controller must change after this delta.
+    ///
+    /// Usually only the partitions in the delta are checked. If the registration of this broker has
+    /// changed, all are checked: the new registration may be the first one with log directories,
+    /// which need `metadata.version` 3.7-IV2.
     pub fn misplaced(&self, image: &Image, delta: &Delta) -> Vec<(TopicIdPartition, Uuid)> {
         let mut ids = HashSet::new();
         for (topic_id, changed) in &delta.topics {
@@ -659,23 +668,26 @@ impl ReplicaManager {
         let state = topic.partitions.get(&id.partition)?;
 
         let hosted = self.hosted.read();
-        let (actual, is_unwritable) = match hosted.entry(&id)? {
-            Entry::Online(partition) => {
-                // An incomplete replica leaves the ISR only if another in-sync replica can lead.
-                if partition.is_incomplete(state) && unwritable::has_successor(node_id, state) {
-                    return unwritable::as_lost(node_id, state);
-                }
-                (Some(partition.log().dir_id()), partition.is_unwritable())
-            }
-            Entry::Offline => (None, true),
+        let Entry::Open(partition) = hosted.entry(&id)? else {
+            drop(hosted);
+            let is_unwritable = true;
+            return unwritable::assignment(node_id, state, None, is_unwritable);
         };
+
+        // An incomplete replica leaves the ISR only if another in-sync replica can lead.
+        if partition.is_incomplete(state) && unwritable::has_successor(node_id, state) {
+            return unwritable::assignment_if_incomplete(node_id, state);
+        }
+
+        let actual_dir = partition.log().dir_id();
+        let is_unwritable = partition.is_unwritable();
         drop(hosted);
 
-        unwritable::assignment(node_id, state, actual, is_unwritable)
+        unwritable::assignment(node_id, state, Some(actual_dir), is_unwritable)
     }
 
-    /// Applies only configuration changes, for nodes that host no partitions. [`Self::apply`]
-    /// includes this.
+    /// Applies the configuration changes of a delta. This is a step of [`Self::apply`]; a node that
+    /// hosts no partitions calls it directly instead.
     pub fn apply_configs(&self, image: &Image, delta: &Delta) {
         if self.is_broker_config_in(delta) {
             self.reconfigure_broker(image);

@@ -18,8 +18,10 @@ use parking_lot::Mutex;
 
 use crate::metrics::traffic_average::{ClientBytes, TrafficAverage, TrafficRates};
 
-/// The average is updated when a counter passes a multiple of this. Fewer bytes wait for the next
-/// update, which does not know when they arrived. Over 15 minutes, that error is at most 1 KiB/s.
+/// A request updates the average only if it takes a counter past a multiple of this size.
+///
+/// The bytes since the previous update are treated as evenly spread over time, because their real
+/// times are not recorded. This changes an average over 15 minutes by at most 1 KiB/s.
 const AVERAGE_STEP_BYTES: u64 = 1 << 20;
 /// Value of `leader_end` until the first append from the current leader.
 const UNKNOWN_OFFSET: i64 = -1;
@@ -85,8 +87,9 @@ fn add(counter: &AtomicU64, amount: usize) {
 /// Adds bytes to a counter from which the average is computed. Returns whether the counter has
 /// passed a multiple of [`AVERAGE_STEP_BYTES`].
 fn add_averaged(counter: &AtomicU64, bytes: u64) -> bool {
-    let before = counter.fetch_add(bytes, Ordering::Relaxed);
-    before % AVERAGE_STEP_BYTES + bytes >= AVERAGE_STEP_BYTES
+    let previous_total = counter.fetch_add(bytes, Ordering::Relaxed);
+    let bytes_since_step = previous_total % AVERAGE_STEP_BYTES + bytes;
+    bytes_since_step >= AVERAGE_STEP_BYTES
 }
 
 impl TrafficCounters {
@@ -198,21 +201,29 @@ impl TrafficCounters {
     pub(crate) fn replicated(&self, bytes: usize, offsets: Range<i64>, high_watermark: i64) {
         add(&self.replication_bytes_in, bytes);
 
-        // The leader has at least the records that it has sent, and those below its high watermark.
-        let end = offsets.end.max(high_watermark);
-        let known_end = match self.leader_end.fetch_max(end, Ordering::Relaxed) {
-            // At the first append from this leader, only the fetched records above the high
-            // watermark count as new.
-            UNKNOWN_OFFSET => offsets.start.max(high_watermark),
-            known_end => known_end,
-        };
-
-        // The conversion to `u32` saturates, which limits the estimate to 4 GiB per append.
-        let produced_offsets = end.saturating_sub(known_end);
+        let produced_offsets = self.advance_leader_end(&offsets, high_watermark);
         let appended_offsets = offsets.end.saturating_sub(offsets.start).max(1);
         let ratio = produced_offsets as f64 / appended_offsets as f64;
-        let produced = (bytes as f64 * ratio).round() as u32;
-        self.add_produced(&self.followed_bytes_in, u64::from(produced));
+
+        // The conversion to `u32` saturates, which limits the estimate to 4 GiB per append.
+        let produced_bytes = (bytes as f64 * ratio).round() as u32;
+        self.add_produced(&self.followed_bytes_in, u64::from(produced_bytes));
+    }
+
+    /// Updates `leader_end` after an append as a follower. Returns the number of offsets by which
+    /// the log of the leader has grown since the previous append.
+    fn advance_leader_end(&self, appended: &Range<i64>, high_watermark: i64) -> i64 {
+        // The leader has at least the records that it has sent, and those below its high watermark.
+        let leader_end = appended.end.max(high_watermark);
+        let previous_end = self.leader_end.fetch_max(leader_end, Ordering::Relaxed);
+
+        let is_first_append = previous_end == UNKNOWN_OFFSET;
+        if is_first_append {
+            // Without an earlier value, only the records above the high watermark count as new.
+            let first_new_offset = appended.start.max(high_watermark);
+            return leader_end.saturating_sub(first_new_offset);
+        }
+        leader_end.saturating_sub(previous_end)
     }
 
     /// Adds bytes of producers to `counter`, and updates the average if that is due.

@@ -4,14 +4,18 @@
 //!
 //! Followers also measure the write rate, so a partition does not appear idle after a leader
 //! change.
+//!
+//! A rate is the quotient of two sums: the bytes, and the seconds during which they were measured.
+//! In both sums, the weight of a moment decreases exponentially with its age. Each update first
+//! reduces the weight of the existing sums, and then adds the interval since the previous update.
 
 /// Time constant of the average: bytes that are `t` seconds old have the weight
 /// `exp(-t / DECAY_S)`.
 const DECAY_S: f64 = 900.0;
 /// A shorter measurement counts as this long, so that one batch does not result in a huge rate.
 const MEASURED_MIN_S: f64 = 1.0;
-/// Only the leader sees the consumers. For the part of this time that it has not measured yet, it
-/// assumes that they read each record once.
+/// Only the leader can measure the consumers. A shorter measurement is extended to this length with
+/// an estimate, so that a new leader reports a plausible rate at once.
 const CONSUMERS_MEASURED_MIN_S: f64 = 10.0;
 
 /// Client traffic of a partition, averaged over about 15 minutes.
@@ -83,10 +87,12 @@ impl Average {
 
     /// Adds the `bytes` of an interval, of which `latest` were transferred at its end.
     fn record(&mut self, interval: &Interval, bytes: u64, latest: u64) {
-        // The latest bytes have the full weight of 1. They can exceed `bytes` if a concurrent
-        // update has already counted them.
-        let earlier = bytes.saturating_sub(latest);
-        self.bytes += earlier as f64 * interval.mean_weight + (bytes - earlier) as f64;
+        // `latest` can exceed `bytes` if a concurrent update has already counted a part of it.
+        let bytes_at_end = latest.min(bytes);
+        let spread_bytes = bytes - bytes_at_end;
+
+        // The bytes at the end of the interval have the full weight of 1.
+        self.bytes += spread_bytes as f64 * interval.mean_weight + bytes_at_end as f64;
         self.measured_s += interval.weighted_s;
     }
 }
@@ -131,17 +137,18 @@ impl TrafficAverage {
 
     /// Returns the rates as of the last update.
     pub fn rates(&self) -> TrafficRates {
-        let produced = self.produced.bytes / self.produced.measured_s.max(MEASURED_MIN_S);
+        let produced_per_s = self.produced.bytes / self.produced.measured_s.max(MEASURED_MIN_S);
 
-        // Until the consumers have been measured for long enough, assume that they read each record
-        // once.
-        let assumed_s = (CONSUMERS_MEASURED_MIN_S - self.consumed.measured_s).max(0.0);
-        let consumed_bytes = self.consumed.bytes + produced * assumed_s;
-        let consumed = consumed_bytes / (self.consumed.measured_s + assumed_s);
+        // For the seconds that are missing from a short measurement, assume that the consumers have
+        // read each record once, which means at the rate of the producers.
+        let missing_s = (CONSUMERS_MEASURED_MIN_S - self.consumed.measured_s).max(0.0);
+        let assumed_bytes = produced_per_s * missing_s;
+        let consumed_per_s =
+            (self.consumed.bytes + assumed_bytes) / (self.consumed.measured_s + missing_s);
 
         TrafficRates {
-            produced_bytes_per_s: produced.round() as u64,
-            consumed_bytes_per_s: consumed.round() as u64,
+            produced_bytes_per_s: produced_per_s.round() as u64,
+            consumed_bytes_per_s: consumed_per_s.round() as u64,
         }
     }
 }

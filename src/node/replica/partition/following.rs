@@ -11,8 +11,9 @@
 //!
 //! Terms that Apache Kafka does not have:
 //!
-//! - A *dropped range* is an empty batch with which a leader has replaced damaged records that no
-//!   replica could restore.
+//! - A *dropped range* has the offsets of damaged records that no replica could restore. The leader
+//!   has replaced them by markers for the open transactions, and by empty batches.
+//! - An *epoch reset* is a point in a log at which the leader epochs restart from a lower value.
 //! - The *quarantine* is a directory that keeps copies of removed records for the operator.
 //! - A *stall* is a follower that repeats the same failed step in one leader epoch. `self.stall`
 //!   remembers the latest such step.
@@ -51,14 +52,6 @@ struct EpochEnd {
     end_offset: i64,
 }
 
-/// How a follower continues after [`Partition::truncate_damage`].
-#[derive(PartialEq, Eq)]
-enum NextStep {
-    Append,
-    /// The log now ends before the fetched records, so they cannot be appended.
-    FetchAgain,
-}
-
 impl Partition {
     /// Returns the position for the next fetch from `leader`, or `None` if this node does not
     /// follow it.
@@ -73,11 +66,11 @@ impl Partition {
         };
 
         let log = self.log.load();
-        let fetched = fetched_end(&log, *epoch);
         if *current_leader != leader || log.is_offline() {
             return None;
         }
 
+        let fetched = fetched_end(&log, *epoch);
         Some(FetchPosition {
             leader_epoch: *epoch,
             offset: fetched.end_offset,
@@ -125,44 +118,55 @@ impl Partition {
         now_ms: i64,
     ) -> Result<Option<AppendInfo>, ReplicaError> {
         let appended = self.if_unchanged(position, |log| {
-            if data.records.is_empty() {
-                apply_leader_offsets(log, data)?;
-                return Ok(None);
-            }
-            let next_step = self.truncate_damage(log, position, data)?;
-            if next_step == NextStep::FetchAgain {
-                return Ok(None);
-            }
-
-            let info = match append(log, data, position.leader_epoch, now_ms) {
-                Ok(info) => info,
-                Err(error) => {
-                    self.record_later_epoch(position, data);
-                    return Err(error);
-                }
-            };
-            // Save the log end offset. After a crash, it shows whether the log is still complete.
-            log.record_end();
-
-            self.record_fetched_traffic(log, position, data);
-            apply_leader_offsets(log, data)?;
-            Ok(Some(info))
+            self.apply_fetched(log, position, data, now_ms)
         })?;
-
         Ok(appended.flatten())
     }
 
-    /// Truncates the log in the two cases of damage that keep the fetched records from being
-    /// appended at its end.
-    fn truncate_damage(
+    /// Applies a response that is not outdated. Returns `None` if no records were appended.
+    fn apply_fetched(
         &self,
         log: &Log,
         position: &FetchPosition,
         data: &LeaderData,
-    ) -> Result<NextStep, ReplicaError> {
-        // The fetch started before the log end because the last batches have a damaged leader
-        // epoch; see `fetched_end`.
-        if position.offset < log.log_end_offset()
+        now_ms: i64,
+    ) -> Result<Option<AppendInfo>, ReplicaError> {
+        if data.records.is_empty() {
+            apply_leader_offsets(log, data)?;
+            return Ok(None);
+        }
+
+        self.truncate_damaged_epoch(log, position, data)?;
+
+        // A member of the ISR must not empty its log, because it could be elected in that state.
+        if ends_in_dropped_range(position, data) && !self.is_in_isr() {
+            self.truncate_for_dropped_range(log)?;
+            return Ok(None);
+        }
+
+        let info = match append(log, data, position.leader_epoch, now_ms) {
+            Ok(info) => info,
+            Err(error) => {
+                self.record_later_epoch(position, data);
+                return Err(error);
+            }
+        };
+        // Save the log end offset. After a crash, it shows whether the log is still complete.
+        log.record_end();
+
+        self.record_fetched_traffic(log, position, data);
+        apply_leader_offsets(log, data)?;
+        Ok(Some(info))
+    }
+
+    /// Removes the last batches if their leader epoch is damaged and the response replaces them.
+    fn truncate_damaged_epoch(
+        &self,
+        log: &Log,
+        position: &FetchPosition,
+        data: &LeaderData,
+    ) -> Result<(), ReplicaError> {
+        if refetches_damaged_epoch(log, position)
             && starts_with_usable_batch(&data.records, position.leader_epoch)
         {
             tracing::warn!(
@@ -172,22 +176,22 @@ impl Partition {
             );
             log.truncate_to(position.offset)?;
         }
+        Ok(())
+    }
 
-        // The leader has replaced lost records by an empty batch, the dropped range, and this log
-        // ends in the middle of that batch. Truncating to the start of the batch would not be
-        // enough: the dropped range can begin with transaction markers before it, and this log may
-        // contain other dropped ranges. So the whole log is fetched again.
-        // A member of the ISR must not empty its log, because it could be elected in that state.
-        if ends_in_dropped_range(position, data) && !self.is_in_isr() {
-            tracing::warn!(
-                partition = %self.name,
-                "log ends in a range that the leader has dropped as lost; fetching it again"
-            );
-            log.truncate_to(log.local_start_offset())?;
-            return Ok(NextStep::FetchAgain);
-        }
-
-        Ok(NextStep::Append)
+    /// Empties a log that ends inside an empty batch of a dropped range, so that the follower
+    /// fetches all records again.
+    ///
+    /// Truncating to the start of that batch would not be enough. The leader may have written
+    /// transaction markers just before it, and may have dropped earlier ranges too. At these
+    /// offsets, this log would keep the original records and differ from the leader's.
+    fn truncate_for_dropped_range(&self, log: &Log) -> Result<(), ReplicaError> {
+        tracing::warn!(
+            partition = %self.name,
+            "log ends in a range that the leader has dropped as lost; fetching it again"
+        );
+        log.truncate_to(log.local_start_offset())?;
+        Ok(())
     }
 
     /// Counts appended records in the metrics and towards the follower throttle.
@@ -377,16 +381,17 @@ impl Partition {
     /// thread.
     pub(crate) fn append_may_sync(&self, position: &FetchPosition, data: &LeaderData) -> bool {
         let log = self.log.load();
-        let deletes_records = || data.log_start_offset > log.log_start_offset();
-        // The two cases of `truncate_damage`.
-        let truncates_damage =
-            || position.offset < log.log_end_offset() || ends_in_dropped_range(position, data);
 
         // After a truncation, the next append first rewrites the checkpoint files.
-        log.has_outdated_checkpoints()
-            || rewrites_epochs(&log, position, data)
-            || deletes_records()
-            || truncates_damage()
+        if log.has_outdated_checkpoints() || rewrites_epochs(&log, position, data) {
+            return true;
+        }
+
+        // `apply_fetched` also syncs if it removes records from either end of the log.
+        let raises_log_start = data.log_start_offset > log.log_start_offset();
+        raises_log_start
+            || refetches_damaged_epoch(&log, position)
+            || ends_in_dropped_range(position, data)
     }
 
     /// Whether the response contains records or new offsets.
@@ -430,6 +435,12 @@ fn fetched_end(log: &Log, leader_epoch: i32) -> EpochEnd {
     }
 }
 
+/// Returns whether the fetch started before the log end, which [`fetched_end`] does only if the
+/// last batches have a damaged leader epoch.
+fn refetches_damaged_epoch(log: &Log, position: &FetchPosition) -> bool {
+    position.offset < log.log_end_offset()
+}
+
 /// Adopts the leader's high watermark and log start offset, as far as this log reaches.
 fn apply_leader_offsets(log: &Log, data: &LeaderData) -> Result<(), ReplicaError> {
     log.raise_high_watermark(data.high_watermark);
@@ -452,25 +463,25 @@ fn append(
     let end_before = log.log_end_offset();
     let records = &data.records;
 
-    let appended = match log.append_as_follower(records, leader_epoch, now_ms) {
-        // The leader's log starts in the middle of a batch, and the leader sends that batch
-        // completely. The follower has no later records, so its log must start at the first offset
-        // of the batch.
-        Err(AppendError::NotAtLogEnd { found, log_end })
-            if log_end <= log.log_start_offset().max(data.log_start_offset)
-                && first_batch_reaches(records, log_end) =>
-        {
-            log.truncate_fully_and_start_at(found)?;
-            log.append_as_follower(records, leader_epoch, now_ms)
-        }
-        appended => appended,
-    }?;
+    let mut appended = log.append_as_follower(records, leader_epoch, now_ms);
 
-    if log.log_end_offset() > end_before {
-        Ok(appended)
-    } else {
-        Err(ReplicaError::NothingUsable)
+    // If the log start offset is in the middle of a batch, the leader sends that whole batch, which
+    // begins before the end of this log. A follower without later records restarts its log at the
+    // first offset of the batch.
+    if let Err(AppendError::NotAtLogEnd { found, log_end }) = appended {
+        let log_start = log.log_start_offset().max(data.log_start_offset);
+        let has_no_later_records = log_end <= log_start;
+        if has_no_later_records && first_batch_reaches(records, log_end) {
+            log.truncate_fully_and_start_at(found)?;
+            appended = log.append_as_follower(records, leader_epoch, now_ms);
+        }
     }
+
+    let info = appended?;
+    if log.log_end_offset() <= end_before {
+        return Err(ReplicaError::NothingUsable);
+    }
+    Ok(info)
 }
 
 /// Returns whether the follower's log ends inside an empty batch, with which the leader has

@@ -209,25 +209,7 @@ impl Partition {
             self.traffic.resign(self.log.load().log_end_offset());
         }
 
-        let is_following =
-            matches!(&*role, Role::Follower { epoch, .. } if *epoch == state.leader_epoch);
-        let mut new_leader = None;
-        if state.leader == NO_LEADER {
-            self.prepare_for_election(state)?;
-            *role = Role::Idle {
-                epoch: state.leader_epoch,
-            };
-        } else if state.leader == self.cluster.node_id {
-            self.apply_as_leader(&mut role, state)?;
-        } else if !is_following {
-            self.prepare_to_follow()?;
-            *role = Role::Follower {
-                epoch: state.leader_epoch,
-                leader: state.leader,
-            };
-            new_leader = Some(state.leader);
-        }
-
+        let new_leader = self.change_role(&mut role, state)?;
         debug_assert_eq!(
             role.epoch(),
             state.leader_epoch,
@@ -243,6 +225,40 @@ impl Partition {
         self.waiters.wake();
         self.repair_if_damaged();
         Ok(new_leader)
+    }
+
+    /// Gives this node the role that `state` assigns to it. Returns the leader if this node has
+    /// started to follow it.
+    fn change_role(
+        &self,
+        role: &mut Role,
+        state: &image::Partition,
+    ) -> Result<Option<i32>, ReplicaError> {
+        if state.leader == NO_LEADER {
+            self.prepare_for_election(state)?;
+            *role = Role::Idle {
+                epoch: state.leader_epoch,
+            };
+            return Ok(None);
+        }
+
+        if state.leader == self.cluster.node_id {
+            self.apply_as_leader(role, state)?;
+            return Ok(None);
+        }
+
+        let is_already_following =
+            matches!(&*role, Role::Follower { epoch, .. } if *epoch == state.leader_epoch);
+        if is_already_following {
+            return Ok(None);
+        }
+
+        self.prepare_to_follow()?;
+        *role = Role::Follower {
+            epoch: state.leader_epoch,
+            leader: state.leader,
+        };
+        Ok(Some(state.leader))
     }
 
     /// Verifies the leader epoch cache against the batches, if an election may depend on it.
@@ -537,7 +553,7 @@ impl Partition {
     /// Requests a sync of all records in the log, and returns the round that will run it.
     fn request_sync(self: &Arc<Self>) -> Round {
         let round = self.commits.request_round();
-        // Otherwise the partition is already with a sync thread, which also runs this round.
+        // If a round is already running or queued, its sync thread also schedules this one.
         if round.is_first {
             self.threads.syncers.submit(self.clone());
         }
@@ -635,18 +651,18 @@ impl Partition {
     /// fetch, while an append whose disk hangs holds the log's lock.
     fn set_high_watermark_nonblocking(&self, log: &Arc<Log>, to: i64) -> bool {
         let before = log.high_watermark();
-        let (after, is_settled) = log.lift_high_watermark(to);
+        let raised = log.raise_high_watermark_without_lock(to);
 
-        // Unless `is_settled`, transactions are open and the last stable offset may have to follow.
-        // That requires the log's lock, so the update is queued if the lock is not free soon.
-        if !is_settled {
+        // While transactions are open, the last stable offset needs an update of its own. That
+        // requires the log's lock, so the update is queued if the lock is not free soon.
+        if !raised.is_last_stable_current {
             let is_updated = log.try_advance_last_stable_offset(LOCK_WAIT_MAX);
             if !is_updated {
                 self.queue_last_stable_offset_update(log);
             }
         }
 
-        after > before
+        raised.high_watermark > before
     }
 
     /// Advances the last stable offset in the I/O queue, which may wait for the log's lock.

@@ -81,7 +81,7 @@ impl Change<'_> {
 pub struct WaitingReader {
     /// The offset up to which the fetch may read. Followers read up to the log end.
     bound: ReadBound,
-    woken: Notify,
+    wakeup: Notify,
     state: Mutex<ReaderState>,
 }
 
@@ -100,7 +100,18 @@ struct ReaderState {
 /// a closed connection.
 struct Wait<'a>(&'a WaitingReader);
 
-/// The chain that one change builds.
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.is_waiting = false;
+        if let Some(next) = state.next.take() {
+            next.wake();
+        }
+    }
+}
+
+/// The chain that one change builds, as a linked list. A reader joins at the front: the previous
+/// head becomes its [`ReaderState::next`], and the reader becomes the head.
 #[derive(Default)]
 struct Chain {
     /// The first reader, which is woken after the chain is complete.
@@ -114,15 +125,16 @@ impl Chain {
             return false;
         }
 
-        // A reader has only one successor, and replacing it would leave that successor asleep. An
-        // existing link is harmless only if it already points to the head. That happens when a
-        // Produce request appends to several partitions, and its previous append has built the same
-        // chain.
-        match (&reader.next, &self.head) {
-            (None, _) => true,
-            (Some(next), Some(head)) => Arc::ptr_eq(next, head),
-            (Some(_), None) => false,
-        }
+        let Some(successor) = &reader.next else {
+            return true;
+        };
+
+        // The reader is still in the chain of an earlier append. Joining overwrites that link and
+        // would leave its successor asleep, unless the new link is the same. It is the same when a
+        // Produce request appends to several partitions, and each append builds the same chain.
+        self.head
+            .as_ref()
+            .is_some_and(|head| Arc::ptr_eq(successor, head))
     }
 }
 
@@ -147,14 +159,14 @@ impl WaitingReader {
     pub fn new(bound: ReadBound) -> Arc<Self> {
         Arc::new(Self {
             bound,
-            woken: Notify::new(),
+            wakeup: Notify::new(),
             state: Mutex::default(),
         })
     }
 
     /// Wakes the reader although no partition has changed.
     pub fn wake(&self) {
-        self.woken.notify_one();
+        self.wakeup.notify_one();
     }
 
     /// Waits until one of the partitions changes. Returns the batch that was appended last, if it
@@ -163,7 +175,7 @@ impl WaitingReader {
         self.state.lock().is_waiting = true;
         let _wait = Wait(self);
 
-        self.woken.notified().await;
+        self.wakeup.notified().await;
         self.state.lock().batch.take()
     }
 
@@ -197,16 +209,6 @@ impl WaitingReader {
         } else {
             drop(state);
             self.wake();
-        }
-    }
-}
-
-impl Drop for Wait<'_> {
-    fn drop(&mut self) {
-        let mut state = self.0.state.lock();
-        state.is_waiting = false;
-        if let Some(next) = state.next.take() {
-            next.wake();
         }
     }
 }
@@ -311,11 +313,11 @@ impl Purgatory {
 
             // The watcher has now marked this partition as changed, so further reports would add
             // nothing. Remove it, because its fetch session may have been abandoned.
-            let has_ended = change.is_append && matches!(waiter, Waiter::Watcher(..));
-            if has_ended {
+            let is_finished_watcher = change.is_append && matches!(waiter, Waiter::Watcher(..));
+            if is_finished_watcher {
                 self.uncount_reader();
             }
-            !has_ended
+            !is_finished_watcher
         });
 
         if let Some(head) = chain.head {

@@ -78,62 +78,54 @@ impl Partition {
 
         // If the partition has no leader, reject the read: after a crash, the local high watermark
         // can be several seconds old.
-        if request.leader_only || matches!(*role, Role::Idle { .. }) {
+        if matches!(*role, Role::Idle { .. }) {
+            return Err(ReplicaError::NotLeader);
+        }
+        if request.leader_only {
             role.leadership()?;
         }
 
         let log = self.log.load();
-        match diverging_epoch(&log, request)? {
-            None => self.read_records(&log, request, request.options, role.epoch()),
-            Some(diverging) => {
-                // Read no data, only the current offsets.
-                let options = ReadOptions {
-                    offset: log.log_end_offset(),
-                    max_bytes: 0,
-                    min_one_batch: false,
-                    ..request.options
-                };
-                let mut result = self.read_records(&log, request, options, role.epoch())?;
+        let Some(diverging) = diverging_epoch(&log, request)? else {
+            return self.read_records(&log, request, role.epoch());
+        };
 
-                // The response has no records, and so no list of aborted transactions.
-                result.aborted = None;
-                result.diverging_epoch = Some(diverging);
-                Ok(result)
-            }
-        }
+        // A reader that has diverged receives only the current offsets.
+        let mut offsets_only = *request;
+        offsets_only.options.offset = log.log_end_offset();
+        offsets_only.options.max_bytes = 0;
+        offsets_only.options.min_one_batch = false;
+        let mut result = self.read_records(&log, &offsets_only, role.epoch())?;
+
+        // The response has no records, and so no list of aborted transactions.
+        result.aborted = None;
+        result.diverging_epoch = Some(diverging);
+        Ok(result)
     }
 
-    /// Reads with `options`, and with the checks for damage that the reader of `request` needs.
-    /// `leader_epoch` is the current epoch of the partition.
+    /// Reads with the checks for damage that this kind of reader needs. `leader_epoch` is the
+    /// current epoch of the partition.
     fn read_records(
         &self,
         log: &Log,
         request: &ReadRequest<'_>,
-        mut options: ReadOptions<'_>,
         leader_epoch: i32,
     ) -> Result<ReadResult, ReplicaError> {
+        let mut options = request.options;
+
         // Within a leader epoch, the log is never truncated and each offset is assigned only once.
         // A batch in memory is therefore still valid if it has the current epoch.
         options.new_batch = options
             .new_batch
             .filter(|new| new.header.leader_epoch == leader_epoch);
 
-        let result = match options.bound {
+        match options.bound {
+            ReadBound::HighWatermark => Ok(log.read(&options)?),
             // A `read_committed` consumer relies on the transaction index, so this path verifies
             // the index before it returns the aborted transactions.
-            ReadBound::LastStable => self.repair.verified_aborts.read(log, &options)?,
-            _ => log.read(&options)?,
-        };
-
-        // In-sync followers read above the high watermark, so they never pay for a verification.
-        // It would also be wasted on a batch that does not fit into the response.
-        let copies_committed_batches = options.bound == ReadBound::LogEnd
-            && options.offset < result.high_watermark
-            && !result.first_batch_too_large;
-        if copies_committed_batches {
-            return read_verified(log, request, options);
+            ReadBound::LastStable => Ok(self.repair.verified_aborts.read(log, &options)?),
+            ReadBound::LogEnd => read_for_replica(log, options, request.leader_only),
         }
-        Ok(result)
     }
 
     /// Like [`Self::read`], for consumers. While damaged records are being repaired, the result is
@@ -185,23 +177,30 @@ impl Partition {
     }
 }
 
-/// Reads committed batches for another replica, and verifies them. That replica cannot detect a
-/// corrupt offset, and may be replacing an intact one.
-fn read_verified(
+/// Reads for a follower or a repair. Committed batches are verified, because the other replica
+/// cannot detect a corrupt offset, and may be replacing an intact batch.
+fn read_for_replica(
     log: &Log,
-    request: &ReadRequest<'_>,
     options: ReadOptions<'_>,
+    is_follower: bool,
 ) -> Result<ReadResult, ReplicaError> {
+    // A plain read shows whether the verification is needed. In-sync followers read above the high
+    // watermark, so they never pay for it. It would also be wasted on a batch that does not fit
+    // into the response.
+    let unverified = log.read(&options)?;
+    let is_committed = options.offset < unverified.high_watermark;
+    if !is_committed || unverified.first_batch_too_large {
+        return Ok(unverified);
+    }
+
     let result = log.read(&ReadOptions {
         verify: true,
         ..options
     })?;
 
-    // The checksum of a batch does not cover its leader epoch, so a follower would copy a
-    // damaged one. A repair, which does not set `leader_only`, compares the epochs itself.
-    if request.leader_only
-        && let Some(slice) = &result.slice
-    {
+    // The checksum of a batch does not cover its leader epoch, so a follower would copy a damaged
+    // one. A repair compares the epochs itself.
+    if is_follower && let Some(slice) = &result.slice {
         log.correct_damaged_epochs(slice, options.blocking)?;
     }
     Ok(result)
@@ -209,10 +208,6 @@ fn read_verified(
 
 /// Returns the diverging epoch and its end offset if the reader's last epoch conflicts with this
 /// log (KIP-595).
-///
-/// Fails if a follower would truncate at an offset that is damaged in this log. Recovery may have
-/// guessed the epoch of damaged records, so the divergence may not be real, and the follower would
-/// delete the only intact copy.
 fn diverging_epoch(
     log: &Log,
     request: &ReadRequest<'_>,
@@ -227,23 +222,29 @@ fn diverging_epoch(
     // follower truncate.
     log.verify_epochs(last_epoch, request.options.blocking)?;
 
-    // Usually the result is `Undecided`. But leader epochs can start again at 0, and the cache says
-    // nothing about the batches before such a reset. There, the local batch before `offset` is
-    // compared with the reader's last epoch.
+    // The leader epochs of a log can start again at 0. The cache says nothing about the batches
+    // before such a reset, so there the local batch before `offset` decides.
     match log.compare_with_batch(last_epoch, offset, request.options.blocking)? {
-        BatchComparison::Agrees => return Ok(None),
+        // This is the usual case, without a reset.
+        BatchComparison::Undecided => diverging_epoch_in_cache(log, request),
+        BatchComparison::Agrees => Ok(None),
         // The logs differ, but the point of divergence is unknown. Responding with the previous
         // epoch makes the follower remove its whole last epoch.
-        BatchComparison::Differs { .. } if last_epoch > 0 => {
-            return Ok(Some((last_epoch - 1, offset)));
-        }
+        BatchComparison::Differs { .. } if last_epoch > 0 => Ok(Some((last_epoch - 1, offset))),
         // No earlier epoch exists, so the follower goes back batch by batch.
-        BatchComparison::Differs { first_offset } => return Ok(Some((last_epoch, first_offset))),
-        BatchComparison::Undecided => {}
+        BatchComparison::Differs { first_offset } => Ok(Some((last_epoch, first_offset))),
     }
+}
 
-    // The batches do not decide it, so compare with the leader epoch cache.
-    let (epoch, end) = log
+/// Like [`diverging_epoch`], according to the leader epoch cache.
+fn diverging_epoch_in_cache(
+    log: &Log,
+    request: &ReadRequest<'_>,
+) -> Result<Option<(i32, i64)>, ReplicaError> {
+    let last_epoch = request.last_fetched_epoch;
+    let offset = request.options.offset;
+
+    let (epoch, epoch_end) = log
         .end_offset_for_epoch(last_epoch)
         .ok_or(ReplicaError::OffsetOutOfRange)?;
     if offset < log.log_start_offset() {
@@ -251,39 +252,44 @@ fn diverging_epoch(
     }
 
     // The logs agree if this log has the reader's last epoch, at least up to the reader's offset.
-    let is_unknown_epoch = epoch < last_epoch;
-    if !is_unknown_epoch && end >= offset {
+    let has_last_epoch = epoch >= last_epoch;
+    if has_last_epoch && epoch_end >= offset {
         return Ok(None);
     }
 
     // Only a follower deletes records in response, and this log has no damage to check below its
     // start offset.
-    if end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
-        check_truncation_point(log, end, offset, is_unknown_epoch)?;
+    if epoch_end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
+        check_truncation_point(log, epoch_end, offset, has_last_epoch)?;
     }
-    Ok(Some((epoch, end)))
+    Ok(Some((epoch, epoch_end)))
 }
 
-/// Fails if a follower that fetches at `fetch_offset` would truncate to `end`, and this log is
-/// damaged there. `is_unknown_epoch` means that this log does not have the follower's last epoch.
+/// Fails if damage in this log may be the only reason why a follower at `fetch_offset` appears to
+/// diverge at `truncate_to`. Recovery may have guessed the epochs of damaged records, and the
+/// follower would then delete their only intact copy. There are two such cases:
+///
+/// - The first record that the follower would delete is damaged here.
+/// - This log seems to lack the follower's last epoch, and the record before `truncate_to` is
+///   damaged here. That epoch may have started in the damaged batches.
 fn check_truncation_point(
     log: &Log,
-    end: i64,
+    truncate_to: i64,
     fetch_offset: i64,
-    is_unknown_epoch: bool,
+    has_last_epoch: bool,
 ) -> Result<(), ReplicaError> {
-    // This log may only seem to lack the follower's epoch: the epoch may have started in damaged
-    // batches just before `end`. The follower of a compacted log must truncate anyway, because the
-    // repair of such a log can need a source that has caught up.
-    let may_hide_epoch = is_unknown_epoch && log.is_uncompacted();
+    // The second case does not apply to a compacted log. Its repair can require another replica
+    // that has caught up, so a follower that waited for the repair could wait forever.
+    let may_lack_epoch_by_damage = !has_last_epoch && log.is_uncompacted();
 
     for range in log.damaged_ranges().iter() {
         let damaged = range.first_offset..range.next_offset;
-        let truncates_in_range = end < fetch_offset && damaged.contains(&end);
-        let hides_epoch =
-            may_hide_epoch && damaged.start < fetch_offset && damaged.contains(&(end - 1));
+        let deletes_intact_copy = truncate_to < fetch_offset && damaged.contains(&truncate_to);
+        let may_contain_epoch_start = may_lack_epoch_by_damage
+            && damaged.start < fetch_offset
+            && damaged.contains(&(truncate_to - 1));
 
-        if truncates_in_range || hides_epoch {
+        if deletes_intact_copy || may_contain_epoch_start {
             return Err(ReplicaError::Read(ReadError::Corrupt {
                 first_offset: damaged.start,
                 next_offset: damaged.end,

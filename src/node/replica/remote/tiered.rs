@@ -1,13 +1,15 @@
 //! Protects tiered topics (KIP-405) on a broker on which tiered storage is not configured.
 //!
-//! Such a broker keeps only the leader epochs of local records. As the leader, it would hide the
-//! remote records, and a later leader would delete them. So it must never open a replica whose
-//! first records exist only in remote storage.
+//! Remote segments are matched with a log by their leader epochs, and such a broker keeps only the
+//! epochs of its local records. As the leader, it would hide the remote records, and a later leader
+//! would delete them. Three checks prevent that:
 //!
-//! Two kinds of replica have all records and all epochs on their disk, and stay online: one that is
-//! already open when its topic becomes tiered, and one of a new, empty partition. After a restart,
-//! the broker cannot distinguish them from replicas that lack records. It therefore refuses to
-//! start until tiered storage is configured.
+//! - At startup, the broker refuses to run if it has any replica of a tiered topic, because it
+//!   cannot tell whether that replica has all records (`check_directories`).
+//! - A replica that is assigned to the running broker stays offline, unless its partition is new
+//!   and therefore empty (`check_new_replica`).
+//! - A replica that is already open when its topic becomes tiered has all records, and stays
+//!   online. The broker only logs an error (`log_hosted_topics`).
 
 use ottla_base::TopicPartition;
 use ottla_config::{BrokerConfig, Settings, keys};
@@ -64,20 +66,24 @@ pub fn check_directories(config: &BrokerConfig, image: &Image) -> Result<(), Sto
     )))
 }
 
-/// Fails for a replica of a tiered topic that would have to copy existing records. A replica that
-/// is in the ISR in the first leader epoch belongs to a new partition.
+/// Fails for a replica of a tiered topic that would have to copy existing records.
 pub(crate) fn check_new_replica(
     image: &Image,
     topic: &str,
     state: &Partition,
     config: &BrokerConfig,
 ) -> Result<(), ReplicaError> {
-    let is_new = state.leader_epoch == 0 && state.isr.contains(&config.node_id);
-    if !is_new && is_unsupported(config, image, topic) {
-        Err(ReplicaError::Tiered)
-    } else {
-        Ok(())
+    // A replica that is in the ISR in the first leader epoch has existed since the partition was
+    // created, so it has missed no records.
+    let is_new_partition = state.leader_epoch == 0 && state.isr.contains(&config.node_id);
+    if is_new_partition {
+        return Ok(());
     }
+
+    if is_unsupported(config, image, topic) {
+        return Err(ReplicaError::Tiered);
+    }
+    Ok(())
 }
 
 /// Logs an error for each tiered topic with replicas on this broker whose configuration has
@@ -149,10 +155,9 @@ mod tests {
             )
         };
 
-        assert_eq!(
-            (limits(&metadata), limits(&other)),
-            ((-1, -1, false), (5, 6, true))
-        );
+        // The defaults apply to other topics, but the metadata topic keeps unlimited retention.
+        assert_eq!(limits(&other), (5, 6, true));
+        assert_eq!(limits(&metadata), (-1, -1, false));
 
         node.set_config(name, "retention.ms", "7");
         assert_eq!(limits(&metadata), (7, -1, false));

@@ -44,12 +44,8 @@ struct KeyedRecord {
 impl LatestValues {
     /// Reads the log, and returns the latest values that are before `end`. Blocks.
     ///
-    /// Omits the values that the other replica may have removed correctly:
-    ///
-    /// - Transactional records, which may have been aborted.
-    /// - Values before a damaged range that are older than `delete.retention.ms`. The range may
-    ///   have had their tombstone, and the other replica may have removed both the value and the
-    ///   tombstone.
+    /// Omits the values that the other replica may have removed correctly: transactional records,
+    /// which may have been aborted, and old values before a damaged range.
     pub fn read(log: &Log, end: i64, now_ms: i64) -> Result<Self, ReadError> {
         let mut latest = Self::default();
         let mut offset = log.local_start_offset();
@@ -58,12 +54,8 @@ impl LatestValues {
         loop {
             let slice = match log.read(&ReadOptions::new(offset, READ_BYTES, ReadBound::LogEnd)) {
                 Ok(read) => read.slice,
-                // The damaged range may have had a tombstone for any earlier value. Keep only the
-                // values that are too recent for such a tombstone to have expired.
                 Err(ReadError::Corrupt { next_offset, .. }) => {
-                    latest
-                        .values
-                        .retain(|_, value| value.timestamp_ms > expired_before_ms);
+                    latest.forget_old_values(expired_before_ms);
                     offset = next_offset;
                     continue;
                 }
@@ -94,23 +86,32 @@ impl LatestValues {
         }
     }
 
-    /// Adds a local batch. Each record replaces the previous value of its key, but only those at
-    /// the `checked` offsets must be confirmed.
-    fn add(&mut self, batch: &AnyBatch, bytes: &[u8], checked: std::ops::Range<i64>) {
+    /// Forgets the values that are older than `delete.retention.ms`, when the read reaches a
+    /// damaged range. That range may have had their tombstones. If such a tombstone has expired,
+    /// the other replica has correctly removed both the value and the tombstone.
+    fn forget_old_values(&mut self, expired_before_ms: i64) {
+        self.values
+            .retain(|_, value| value.timestamp_ms > expired_before_ms);
+    }
+
+    /// Adds a local batch. Each record makes the previous value of its key obsolete. It becomes the
+    /// new value to confirm only if it is at one of `offsets_to_confirm`.
+    fn add(&mut self, batch: &AnyBatch, bytes: &[u8], offsets_to_confirm: std::ops::Range<i64>) {
         let is_transactional =
             matches!(batch, AnyBatch::Current(header) if header.is_transactional());
 
-        self.visit(batch, bytes, |values, record| {
-            values.remove(&record.key_hash);
+        for_each_keyed_record(&self.hasher, batch, bytes, |record| {
+            self.values.remove(&record.key_hash);
 
-            let needs_proof =
-                checked.contains(&record.offset) && !record.is_tombstone && !is_transactional;
-            if needs_proof && values.len() < KEYS_MAX {
+            let needs_confirmation = offsets_to_confirm.contains(&record.offset)
+                && !record.is_tombstone
+                && !is_transactional;
+            if needs_confirmation && self.values.len() < KEYS_MAX {
                 let value = LatestValue {
                     offset: record.offset,
                     timestamp_ms: batch.max_timestamp(),
                 };
-                values.insert(record.key_hash, value);
+                self.values.insert(record.key_hash, value);
             }
         });
     }
@@ -121,11 +122,11 @@ impl LatestValues {
             return;
         }
 
-        self.visit(batch, bytes, |values, record| {
-            if let Some(local) = values.get(&record.key_hash)
+        for_each_keyed_record(&self.hasher, batch, bytes, |record| {
+            if let Some(local) = self.values.get(&record.key_hash)
                 && local.offset <= record.offset
             {
-                values.remove(&record.key_hash);
+                self.values.remove(&record.key_hash);
             }
         });
     }
@@ -134,31 +135,30 @@ impl LatestValues {
     pub fn first_unconfirmed(&self) -> Option<i64> {
         self.values.values().map(|value| value.offset).min()
     }
+}
 
-    /// Calls `visit` with the unconfirmed values for each data record of the batch that has a key.
-    fn visit(
-        &mut self,
-        batch: &AnyBatch,
-        bytes: &[u8],
-        visit: impl Fn(&mut HashMap<u64, LatestValue>, KeyedRecord),
-    ) {
-        if matches!(batch, AnyBatch::Current(header) if header.is_control()) {
-            return;
-        }
-
-        // Ignore a failure to decode. The batch has a valid checksum, so it fails on both replicas
-        // in the same way, and its records are neither collected nor confirmed.
-        let _ = visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
-            if let Some(key) = record.key {
-                let record = KeyedRecord {
-                    key_hash: self.hasher.hash_one(key),
-                    offset: record.offset,
-                    is_tombstone: record.value.is_none(),
-                };
-                visit(&mut self.values, record);
-            }
-        });
+/// Calls `visit` for each data record of the batch that has a key.
+fn for_each_keyed_record(
+    hasher: &RandomState,
+    batch: &AnyBatch,
+    bytes: &[u8],
+    mut visit: impl FnMut(KeyedRecord),
+) {
+    if matches!(batch, AnyBatch::Current(header) if header.is_control()) {
+        return;
     }
+
+    // Ignore a failure to decode. The batch has a valid checksum, so it fails on both replicas in
+    // the same way, and its records are neither collected nor confirmed.
+    let _ = visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
+        if let Some(key) = record.key {
+            visit(KeyedRecord {
+                key_hash: hasher.hash_one(key),
+                offset: record.offset,
+                is_tombstone: record.value.is_none(),
+            });
+        }
+    });
 }
 
 /// Returns the timestamp of the first intact batch. Blocks.

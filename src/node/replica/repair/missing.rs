@@ -15,11 +15,7 @@ use std::ops::Range;
 use ottla_storage::cleaner::CleanError;
 
 use super::round::{Plan, Round, Stop};
-use super::sources::{Found, Local};
-
-/// Makes `Sources::find` accept a batch that starts before the requested offset. The searches here
-/// only test whether records exist, so such an overlap does no harm.
-const NO_FLOOR: i64 = i64::MIN;
+use super::sources::{Found, Local, NO_FLOOR};
 
 impl Round<'_> {
     /// Advances the log start offset to the first of the [missing first
@@ -30,10 +26,13 @@ impl Round<'_> {
             return Ok(());
         };
 
-        // An empty placeholder segment stands for the missing records. If `missing` is empty, the
-        // log start offset has already passed them, and the call below only removes that segment.
         let start = self.first_available(missing.clone())?;
-        if start > missing.start || missing.is_empty() {
+        let has_unavailable_records = start > missing.start;
+        // An empty placeholder segment stands for the missing records. Once the log start offset
+        // has passed all of them, `skip_missing_start` only removes that segment.
+        let is_placeholder_obsolete = missing.is_empty();
+
+        if has_unavailable_records || is_placeholder_obsolete {
             tracing::warn!(
                 partition = %self.log.topic_partition(),
                 offsets = ?missing.start..start,
@@ -46,59 +45,19 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Fills the [suspected offset gaps](ottla_storage::Log::suspect_offset_gap) from the log end
-    /// backwards, and stops at a gap for which the other replicas do not have every record.
-    ///
-    /// The order matters if the log is compacted. A gap that cannot be filled may have contained
-    /// the tombstones or abort markers for the records of an earlier gap. Filling the earlier gap
-    /// would then bring back deleted or aborted records.
+    /// Fills the [suspected offset gaps](ottla_storage::Log::suspect_offset_gap) as far as the
+    /// other replicas have their records, and then clears the suspicion.
     pub(super) fn fill_offset_gaps(&mut self) -> Result<(), Stop> {
         let Some(suspected) = self.log.suspected_gaps() else {
             return Ok(());
         };
         let first_suspected = *suspected.start();
 
-        // `end` is the offset below which gaps are still to be filled. It starts above all offsets,
-        // and each rewrite lowers it. The search for gaps reads the log, so it is skipped if no
-        // replica returns a batch for the last known gap: `i64::MIN` ends the loop at once.
+        // The search for gaps reads the log, so it is skipped if no replica returns a batch for the
+        // last known gap.
         let last_suspected = (*suspected.end()).max(self.log.local_start_offset());
-        let is_worth_searching = self.has_first_batch(last_suspected..i64::MAX)?;
-        let mut end = if is_worth_searching {
-            i64::MAX
-        } else {
-            i64::MIN
-        };
-
-        while end > first_suspected {
-            // The cleaner has compacted this log up to `cleaned_to`, which explains the gaps there.
-            let cleaned_to = self.log.cleaned_to();
-            if cleaned_to.is_some_and(|cleaned_to| cleaned_to > first_suspected) {
-                break;
-            }
-
-            let gaps = self
-                .log
-                .last_offset_gaps(first_suspected..end)
-                .map_err(CleanError::from)?;
-            let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
-                break;
-            };
-
-            // A gap beyond `end` is in the segment that was just rewritten: the other replica has
-            // compacted it in the meantime. Stop there, as at any gap that cannot be filled.
-            if last.end > end || !self.can_fill_gaps(&gaps)? {
-                break;
-            }
-
-            // Rewrite the segment with the batches of another replica from its first to its last
-            // gap.
-            let preferred = first.start..last.end;
-            let plan = Plan::Segment {
-                damaged_ranges: Vec::new(),
-                preferred: preferred.clone(),
-            };
-            end = preferred.start;
-            self.rewrite(preferred, &plan)?;
+        if self.has_first_batch(last_suspected..i64::MAX)? {
+            self.fill_gaps_backwards(first_suspected)?;
         }
 
         // Once a segment is uploaded to remote storage, all replicas delete their records at its
@@ -110,6 +69,62 @@ impl Round<'_> {
 
         self.log.clear_suspected_gaps(&suspected);
         Ok(())
+    }
+
+    /// Fills the gaps of one segment after the other, from the log end back to `first_suspected`.
+    /// Stops at a gap for which the other replicas do not have every record.
+    ///
+    /// The order matters if the log is compacted. A gap that cannot be filled may have contained
+    /// the tombstones or abort markers for the records of an earlier gap. Filling the earlier gap
+    /// would then bring back deleted or aborted records.
+    fn fill_gaps_backwards(&mut self, first_suspected: i64) -> Result<(), Stop> {
+        let mut remaining = first_suspected..i64::MAX;
+
+        while !remaining.is_empty() {
+            let Some(gaps_span) = self.last_fillable_gaps(&remaining)? else {
+                break;
+            };
+            remaining.end = gaps_span.start;
+
+            let plan = Plan::Segment {
+                damaged_ranges: Vec::new(),
+                preferred: gaps_span.clone(),
+            };
+            self.rewrite(gaps_span, &plan)?;
+        }
+        Ok(())
+    }
+
+    /// Finds the last segment with gaps in `remaining`, and returns the offsets from its first to
+    /// its last gap. Returns `None` if there is no such segment, or if its gaps must stay.
+    fn last_fillable_gaps(&mut self, remaining: &Range<i64>) -> Result<Option<Range<i64>>, Stop> {
+        // If the local cleaner has compacted these offsets, that explains their gaps.
+        let cleaned_to = self.log.cleaned_to();
+        if cleaned_to.is_some_and(|cleaned_to| cleaned_to > remaining.start) {
+            return Ok(None);
+        }
+
+        let gaps = self
+            .log
+            .last_offset_gaps(remaining.clone())
+            .map_err(CleanError::from)?;
+        let (Some(first), Some(last)) = (gaps.first(), gaps.last()) else {
+            return Ok(None);
+        };
+
+        // The previous rewrite has left a gap if the other replica has compacted these offsets in
+        // the meantime. That gap cannot be filled.
+        let is_left_by_previous_rewrite = last.end > remaining.end;
+        if is_left_by_previous_rewrite {
+            return Ok(None);
+        }
+
+        for gap in &gaps {
+            if !self.has_every_record(gap.clone())? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(first.start..last.end))
     }
 
     /// Records the gaps between segments from `start` on as damage, if another replica has any of
@@ -155,8 +170,8 @@ impl Round<'_> {
         self.has_first_batch(offsets).unwrap_or(false)
     }
 
-    /// Returns whether the first response to a search for `offsets` contains a batch. True for an
-    /// empty range.
+    /// Returns whether the first response to a search for `offsets` contains a batch. An empty
+    /// range needs no batch, so it counts as available.
     fn has_first_batch(&mut self, offsets: Range<i64>) -> Result<bool, Stop> {
         if offsets.is_empty() {
             return Ok(true);
@@ -169,18 +184,8 @@ impl Round<'_> {
         }
     }
 
-    /// Returns whether other replicas have a record at each offset of `gaps`.
-    fn can_fill_gaps(&mut self, gaps: &[Range<i64>]) -> Result<bool, Stop> {
-        for gap in gaps {
-            if !self.has_records(gap.clone())? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
     /// Returns whether other replicas have a record at each of `offsets`.
-    fn has_records(&mut self, mut offsets: Range<i64>) -> Result<bool, Stop> {
+    fn has_every_record(&mut self, mut offsets: Range<i64>) -> Result<bool, Stop> {
         while !offsets.is_empty() {
             match self.sources.find(offsets.clone(), NO_FLOOR, Local::Damaged) {
                 // `is_compacted` means that the copy lacks some of the offsets.

@@ -38,7 +38,7 @@ use ottla_metadata::image;
 use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, PartitionToFetch};
 use ottla_peers::list_offsets::OffsetSpec;
-use ottla_storage::{ProducerSummary, ReadError};
+use ottla_storage::{Log, ProducerSummary, ReadError};
 use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
@@ -49,7 +49,7 @@ use crate::replication::{Connect, Leader, OffsetQuery};
 use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
 use latest_values::LatestValues;
-use round::{Outcome, Progress, Round, overlaps};
+use round::{Outcome, Progress, ProgressVersion, Round, overlaps};
 pub(crate) use sources::Response;
 use sources::{Source, Sources, offsets_of};
 
@@ -159,6 +159,38 @@ pub(crate) struct RepairState {
     pub verified_aborts: VerifiedAborts,
 }
 
+impl RepairState {
+    /// Takes the results of earlier rounds. They no longer apply after a change of the partition or
+    /// of the accepted losses.
+    fn take_progress(&self, version: ProgressVersion) -> Progress {
+        let progress = std::mem::take(&mut *self.progress.lock());
+        progress.valid_for(version)
+    }
+
+    /// Keeps what the next round needs, and forgets everything about the damage that a round has
+    /// just repaired.
+    fn end_round(&self, log: &Log, progress: Progress, outcome: &mut Outcome) {
+        let damaged_ranges = log.damaged_ranges();
+        if !damaged_ranges.is_empty() {
+            *self.progress.lock() = progress;
+        }
+
+        // The source of a restored segment says nothing about a segment that is missing later.
+        if log.missing_segment().is_none() {
+            self.has_source.store(false, Ordering::Release);
+        }
+
+        let is_damaged = |offsets: &Range<i64>| {
+            damaged_ranges
+                .iter()
+                .any(|range| overlaps(&offsets_of(range), offsets))
+        };
+        self.accepted.lock().retain(is_damaged);
+        self.accepted_by_operator.lock().retain(is_damaged);
+        outcome.lost.retain(is_damaged);
+    }
+}
+
 impl Partition {
     /// Returns the damaged offsets from the log start offset on. If parts of a damaged range are
     /// lost, the result has only these parts instead of the range.
@@ -187,14 +219,13 @@ impl Partition {
                 .filter(|lost| overlaps(lost, &offsets) && lost.end > log.tiered_end())
                 .collect();
 
-            if lost_parts.is_empty() && !offsets.is_empty() {
-                damage.push(Damage { offsets, state });
-            }
-            for lost in lost_parts {
-                damage.push(Damage {
+            if !lost_parts.is_empty() {
+                damage.extend(lost_parts.into_iter().map(|lost| Damage {
                     offsets: lost.clone(),
                     state: DamageState::Lost,
-                });
+                }));
+            } else if !offsets.is_empty() {
+                damage.push(Damage { offsets, state });
             }
         }
 
@@ -256,28 +287,30 @@ impl Partition {
         has_work && !log.is_closed() && !log.is_offline()
     }
 
-    /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment.
-    ///
-    /// Leaving the ISR helps only if another replica can serve the missing records. Otherwise,
-    /// another leader would be no better, and the smaller ISR could stop the producers. Therefore a
-    /// member of the ISR leaves only after another replica has sent the first missing batch. It may
-    /// join again if a round finds that no available replica has the records.
+    /// Returns whether this replica must stay out of the ISR, because it lacks records that another
+    /// replica can serve.
     pub(crate) fn is_incomplete(&self, state: &image::Partition) -> bool {
-        if self.lacks_uncopied_records() {
-            return true;
-        }
+        self.lacks_uncopied_records() || self.awaits_missing_segment(state)
+    }
+
+    /// Returns whether this replica lacks a whole segment that the repair is expected to restore.
+    ///
+    /// Leaving the ISR helps only if another replica has the segment. Otherwise, another leader
+    /// would be no better, and the smaller ISR could stop the producers.
+    fn awaits_missing_segment(&self, state: &image::Partition) -> bool {
         if self.log().missing_segment().is_none() {
             return false;
         }
 
         // A member of the ISR stays until another replica has sent the first missing batch.
         let has_source = self.repair.has_source.load(Ordering::Acquire);
-        if !has_source && state.isr.contains(&self.cluster.node_id) {
+        let is_in_isr = state.isr.contains(&self.cluster.node_id);
+        if is_in_isr && !has_source {
             return false;
         }
 
-        // Stay out only while the repair can proceed. It cannot if records are lost, or if the
-        // replica that may have them does not respond.
+        // The replica may join again if the repair cannot proceed: records are lost, or the replica
+        // that may have them does not respond.
         let last_round = self.repair.last_round.lock();
         last_round.lost.is_empty() && !last_round.is_waiting
     }
@@ -330,36 +363,21 @@ impl Partition {
     ) {
         let log = self.log();
         let replicas = self.other_replicas(state);
-
-        // The offset below which the local log equals the leader's. That holds for all offsets on
-        // the leader, and below the high watermark on an in-sync follower. Any other replica may
-        // have diverged anywhere.
-        let consistent_end = if state.leader == self.cluster.node_id {
-            i64::MAX
-        } else if state.isr.contains(&self.cluster.node_id) {
-            log.high_watermark()
-        } else {
-            i64::MIN
-        };
-
-        // The results of earlier rounds no longer apply after a change of the partition or of the
-        // accepted losses.
+        let consistent_end = self.consistent_end(state, &log);
         let accepted = self.repair.accepted.lock().clone();
-        let version = (state.partition_epoch, accepted.len());
-        let mut progress = std::mem::take(&mut *self.repair.progress.lock());
-        if progress.version != version {
-            progress = Progress::default();
-        }
-
+        let progress = self.repair.take_progress(ProgressVersion {
+            partition_epoch: state.partition_epoch,
+            accepted_losses: accepted.len(),
+        });
         let accepted_by_operator = self.repair.accepted_by_operator.lock().clone();
+
         let mut round = Round {
             log: &log,
             sources: Sources {
                 log: &log,
                 replicas,
                 consistent_end,
-                // No minimum yet. The round sets one if it must replace compacted segments.
-                high_watermark_min: i64::MIN,
+                high_watermark_min: None,
                 fetch,
             },
             accepted: &accepted,
@@ -377,33 +395,21 @@ impl Partition {
 
         let mut outcome = round.run();
 
-        // Keep the results of expensive searches for the next round, if one is needed.
-        let damaged_ranges = log.damaged_ranges();
-        if !damaged_ranges.is_empty() {
-            *self.repair.progress.lock() = Progress {
-                version,
-                ..round.progress
-            };
-        }
-
-        // Clear `has_source` if the segment is restored, so that it does not apply to a later one.
-        let lacks_segment = log.missing_segment().is_some();
-        self.repair
-            .has_source
-            .fetch_and(lacks_segment, Ordering::AcqRel);
-
-        // Forget the offsets that are no longer damaged.
-        let is_damaged = |offsets: &Range<i64>| {
-            damaged_ranges
-                .iter()
-                .any(|range| overlaps(&offsets_of(range), offsets))
-        };
-        self.repair.accepted.lock().retain(is_damaged);
-        self.repair.accepted_by_operator.lock().retain(is_damaged);
-        outcome.lost.retain(is_damaged);
-
+        self.repair.end_round(&log, round.progress, &mut outcome);
         self.accept_unsynced_losses(state, &mut round.sources, &mut outcome);
         self.publish_outcome(outcome);
+    }
+
+    /// Returns the offset below which the local log equals the leader's, or `None` if this replica
+    /// is outside the ISR and may have diverged anywhere.
+    fn consistent_end(&self, state: &image::Partition, log: &Log) -> Option<i64> {
+        if state.leader == self.cluster.node_id {
+            Some(i64::MAX)
+        } else if state.isr.contains(&self.cluster.node_id) {
+            Some(log.high_watermark())
+        } else {
+            None
+        }
     }
 
     /// Returns the other replicas in the order of preference: the leader, the ISR, and the rest.
@@ -478,14 +484,19 @@ impl Partition {
             return;
         }
 
-        // A newly accepted loss leaves the outcome, because the next round drops it. A loss that
-        // was accepted before this round stays and is reported: other damage in its segment, or a
-        // failure, has prevented the rewrite.
-        let accepted = self.repair.accepted.lock().clone();
-        let is_new = |lost: &mut Range<i64>| {
-            is_unsynced(lost) && !accepted.contains(lost) && !sources.may_have_rejected_copy(lost)
-        };
-        for offsets in outcome.lost.extract_if(.., is_new) {
+        let already_accepted = self.repair.accepted.lock().clone();
+        for offsets in std::mem::take(&mut outcome.lost) {
+            // A loss that was accepted before this round is reported: other damage in its segment,
+            // or a failure, has prevented the rewrite.
+            let is_acceptable = is_unsynced(&offsets)
+                && !already_accepted.contains(&offsets)
+                && !sources.may_have_rejected_copy(&offsets);
+            if !is_acceptable {
+                outcome.lost.push(offsets);
+                continue;
+            }
+
+            // The next round drops these offsets, so they are not reported as lost.
             tracing::warn!(
                 partition = %self.name(),
                 ?offsets,
@@ -596,22 +607,33 @@ impl Repairs {
     async fn round(&self, partition: &Arc<Partition>, state: Arc<image::Partition>) {
         let _permit = self.rounds.acquire().await;
 
-        let (sender, mut requests) = mpsc::unbounded_channel();
-        let damaged = partition.clone();
+        let (sender, requests) = mpsc::unbounded_channel();
+        let replica = partition.clone();
         let leader_epoch = state.leader_epoch;
         let round = spawn_blocking(move || {
-            damaged.repair_round(&state, &mut |broker_id, offset| {
-                let (respond, response) = oneshot::channel();
-                drop(sender.send(RoundFetch {
-                    broker_id,
-                    offset,
-                    respond,
-                }));
-                response.blocking_recv().unwrap_or(Response::Unavailable)
+            replica.repair_round(&state, &mut |broker_id, offset| {
+                fetch_through_task(&sender, broker_id, offset)
             });
         });
 
-        // A broker that has failed once is not contacted again in this round.
+        self.send_fetches(partition, leader_epoch, requests).await;
+
+        if let Err(error) = round.await
+            && error.is_panic()
+        {
+            std::panic::resume_unwind(error.into_panic());
+        }
+    }
+
+    /// Sends the Fetch requests of a round and passes the responses back, until the round ends.
+    async fn send_fetches(
+        &self,
+        partition: &Partition,
+        leader_epoch: i32,
+        mut requests: mpsc::UnboundedReceiver<RoundFetch>,
+    ) {
+        // The entry of a broker becomes `None` when it fails, so that it is not contacted again in
+        // this round.
         let mut clients: HashMap<i32, Option<Arc<dyn Leader>>> = HashMap::new();
         while let Some(RoundFetch {
             broker_id,
@@ -634,12 +656,6 @@ impl Repairs {
                 *client = None;
             }
             drop(respond.send(response));
-        }
-
-        if let Err(error) = round.await
-            && error.is_panic()
-        {
-            std::panic::resume_unwind(error.into_panic());
         }
     }
 
@@ -684,6 +700,21 @@ impl Repairs {
     }
 }
 
+/// Passes a fetch of a round to [`Repairs::send_fetches`], and blocks until it has a response.
+fn fetch_through_task(
+    task: &mpsc::UnboundedSender<RoundFetch>,
+    broker_id: i32,
+    offset: i64,
+) -> Response {
+    let (respond, response) = oneshot::channel();
+    drop(task.send(RoundFetch {
+        broker_id,
+        offset,
+        respond,
+    }));
+    response.blocking_recv().unwrap_or(Response::Unavailable)
+}
+
 /// Returns the size of the fetch at `offset`. The first fetch of a damaged range asks for little
 /// more than the damaged bytes. A segment can have many small ranges, and a full response for each
 /// would mostly contain batches that are not needed.
@@ -697,17 +728,13 @@ fn fetch_bytes(partition: &Partition, offset: i64) -> i32 {
     i32::try_from(bytes).unwrap_or(i32::MAX).min(FETCH_BYTES)
 }
 
-/// Fetches from another replica at `offset`, and translates its errors into a [`Response`].
-async fn fetch(
-    client: &dyn Leader,
-    partition: &Partition,
-    leader_epoch: i32,
-    offset: i64,
-) -> Result<Response, PeerError> {
+/// Builds the Fetch request of a repair for `offset`.
+fn repair_request(partition: &Partition, leader_epoch: i32, offset: i64) -> Fetch {
     let metadata_version = partition.cluster.image().features.metadata_version();
+
     // This is not a follower's fetch. It must return at once, and reports no broker epoch, last
     // fetched epoch or log start offset: -1 means unknown.
-    let request = Fetch {
+    Fetch {
         version_max: metadata_version.fetch_version(),
         cluster_id: None,
         replica_id: REPAIR_REPLICA_ID,
@@ -725,8 +752,17 @@ async fn fetch(
             directory_id: Uuid::nil(),
             high_watermark: None,
         }],
-    };
+    }
+}
 
+/// Fetches from another replica at `offset`, and translates its errors into a [`Response`].
+async fn fetch(
+    client: &dyn Leader,
+    partition: &Partition,
+    leader_epoch: i32,
+    offset: i64,
+) -> Result<Response, PeerError> {
+    let request = repair_request(partition, leader_epoch, offset);
     let fetched = client.fetch_without_session(request, FETCH_TIMEOUT).await?;
     let Some(fetched) = fetched.partitions.into_iter().next() else {
         return Ok(Response::Unavailable);
@@ -738,32 +774,17 @@ async fn fetch(
             high_watermark: fetched.high_watermark,
         },
 
-        // The offset is either below the log start or beyond the log end of that replica. Apache
-        // Kafka does not report which, so ask for its log start offset.
-        ErrorCode::OffsetOutOfRange if fetched.log_start_offset <= offset => {
-            let query = OffsetQuery {
-                replica_id: DEBUGGING_REPLICA_ID,
-                partition: partition.log().topic_partition().clone(),
-                leader_epoch,
-                spec: OffsetSpec::Earliest,
-            };
-            let log_start = client.offset(query).await?;
-            let next_offset = match log_start {
-                Ok(start) if start > offset => Some(start),
-                // The offset is beyond the log end of that replica, so it has no later offset
-                // either.
-                Ok(start) if start >= 0 => Some(i64::MAX),
-                _ => None,
-            };
-            Response::Missing { next_offset }
-        }
-
         // Apache Kafka returns UNKNOWN_SERVER_ERROR for some damaged headers.
         ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange | ErrorCode::UnknownServerError => {
-            Response::Missing {
+            let next_offset = if fetched.log_start_offset > offset {
                 // Ottla reports the next offset that it may have in this field (decision 41).
-                next_offset: Some(fetched.log_start_offset).filter(|next| *next > offset),
-            }
+                Some(fetched.log_start_offset)
+            } else if fetched.error == ErrorCode::OffsetOutOfRange {
+                next_offset_in_range(client, partition, leader_epoch, offset).await?
+            } else {
+                None
+            };
+            Response::Missing { next_offset }
         }
 
         error @ ErrorCode::TopicAuthorizationFailed => {
@@ -775,5 +796,32 @@ async fn fetch(
             Response::Unavailable
         }
         _ => Response::Unavailable,
+    })
+}
+
+/// Returns the next offset that a replica may have after it has rejected `offset` as out of range,
+/// or `None` if that is unknown.
+///
+/// Apache Kafka does not report whether the offset is below its log start or beyond its log end, so
+/// this asks for its log start offset.
+async fn next_offset_in_range(
+    client: &dyn Leader,
+    partition: &Partition,
+    leader_epoch: i32,
+    offset: i64,
+) -> Result<Option<i64>, PeerError> {
+    let query = OffsetQuery {
+        replica_id: DEBUGGING_REPLICA_ID,
+        partition: partition.log().topic_partition().clone(),
+        leader_epoch,
+        spec: OffsetSpec::Earliest,
+    };
+    let log_start = client.offset(query).await?;
+
+    Ok(match log_start {
+        Ok(start) if start > offset => Some(start),
+        // The offset is beyond the log end of that replica, so it has no later offset either.
+        Ok(start) if start >= 0 => Some(i64::MAX),
+        _ => None,
     })
 }

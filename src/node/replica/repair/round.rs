@@ -34,7 +34,7 @@ use ottla_storage::{Blocking, Log, ReadError};
 
 use super::RepairCounts;
 use super::latest_values::{LatestValues, first_timestamp_ms};
-use super::sources::{Batches, Found, Local, Sources, offsets_of};
+use super::sources::{Batches, Found, Local, NO_FLOOR, Sources, offsets_of};
 
 /// Maximum number of steps of one search for the end of missing offsets. A replica that does not
 /// report the end of its damage needs one for each offset. The next round continues the search.
@@ -46,16 +46,45 @@ const NO_OFFSETS: Range<i64> = 0..0;
 /// Results of earlier rounds that would be expensive to get again.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The partition epoch and the number of accepted losses for which these results are valid.
-    pub version: (i32, usize),
+    pub version: ProgressVersion,
     /// Offsets that an unfinished search has found missing on all replicas. The search stopped
     /// after [`SEARCH_STEPS_MAX`] steps, and the next round continues at the end of the range.
-    pub excluded: Vec<Range<i64>>,
-    /// Damaged offsets whose batches did not fit on the disk, with the size of these batches.
-    pub oversized: Vec<(Range<i64>, u64)>,
-    /// Lost offsets that a rewrite could not drop without exposing aborted records, with the damage
-    /// of the log at that time.
-    pub refused: Vec<(Range<i64>, Vec<DamagedRange>)>,
+    searched: Vec<Range<i64>>,
+    oversized: Vec<OversizedSegment>,
+    refused: Vec<RefusedLoss>,
+}
+
+impl Progress {
+    /// Returns these results if they are valid for `version`, and otherwise empty ones.
+    pub fn valid_for(self, version: ProgressVersion) -> Self {
+        if self.version == version {
+            return self;
+        }
+        Self {
+            version,
+            ..Self::default()
+        }
+    }
+}
+
+/// The state for which a [`Progress`] is valid.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct ProgressVersion {
+    pub partition_epoch: i32,
+    pub accepted_losses: usize,
+}
+
+/// A segment whose fetched batches did not fit on the disk.
+struct OversizedSegment {
+    offsets: Range<i64>,
+    fetched_bytes: u64,
+}
+
+/// Lost offsets that a rewrite could not drop without the risk of exposing aborted records.
+struct RefusedLoss {
+    offsets: Range<i64>,
+    /// The damage of the log at that time.
+    damage: Vec<DamagedRange>,
 }
 
 /// Offsets that a round has left damaged, by reason.
@@ -139,6 +168,16 @@ enum Copies {
     Different,
 }
 
+/// How the repair of one segment affects the rest of the round.
+enum SegmentResult {
+    /// The round has nothing more to do for the segment.
+    Handled,
+    /// The other replicas have compacted it differently, so it cannot be repaired on its own.
+    CompactedDifferently,
+    /// The survey has failed, so no rewrite may include the segment.
+    Blocked,
+}
+
 /// Where a rewrite takes the batches that are not damaged. Damaged batches always come from other
 /// replicas. `damaged_ranges` is the damage for which the plan was made.
 #[derive(Clone, PartialEq)]
@@ -197,89 +236,8 @@ impl Round<'_> {
     pub fn run(&mut self) -> Outcome {
         let mut outcome = Outcome::default();
 
-        // Scan the accepted losses once more before they are dropped: the damage may have been a
-        // read error that has ended. A failed scan can be ignored, because the rewrite then fails
-        // too.
-        for offsets in self.accepted {
-            if !self.needs_operator(offsets) {
-                drop(self.log.rescan(offsets.start));
-            }
-        }
-
-        // The start of the first segment that this round cannot repair.
-        let mut blocked_from = i64::MAX;
-        let mut unconfirmed_start = None;
-        if let Err(stop) = self.confirm_start() {
-            blocked_from = self.log.local_start_offset();
-            unconfirmed_start = self.log.missing_start();
-            self.add_to_outcome(Err(stop), &mut outcome);
-        }
-
-        // The end of the last segment that the other replicas have compacted differently. All
-        // segments up to there are replaced together.
-        let mut prefix_end = None;
-        // A segment needs a repair if it is damaged, or if a check has requested a rewrite, for
-        // example because of a wrong index. `requested` has the readable offsets that this check
-        // distrusts.
-        for (segment, requested) in self.log.segments_to_repair() {
-            // This segment stands for the missing first records, for which `confirm_start` has just
-            // failed.
-            if let Some(start) = &unconfirmed_start
-                && start.end == segment.end
-            {
-                continue;
-            }
-
-            let damaged_ranges = self.damage_in(&segment);
-            let requested = requested.unwrap_or_default();
-            let copies =
-                self.survey_segment(&segment, &damaged_ranges, &requested, &mut outcome.lost);
-
-            // `preferred` has the offsets that are taken from another replica although the local
-            // batches are readable.
-            let preferred = match copies {
-                // An earlier rewrite could not drop these lost offsets without exposing aborted
-                // records. Another attempt would fail in the same way until the operator accepts
-                // that.
-                Ok(_) if self.is_refused(&segment, &outcome.lost) => continue,
-                Ok(Copies::Exact) if self.log.is_uncompacted() => requested,
-                // A compacted log keeps its readable batches, so that it does not mix two states of
-                // compaction.
-                Ok(Copies::Exact) => NO_OFFSETS,
-                // Compaction cannot explain the difference, so the batches that surround the damage
-                // may not be the original ones either.
-                Ok(Copies::Different) if self.log.is_uncompacted() => segment.clone(),
-                Ok(Copies::Different) => {
-                    prefix_end = Some(segment.end);
-                    continue;
-                }
-                Err(stop) => {
-                    blocked_from = blocked_from.min(segment.start);
-                    self.add_to_outcome(Err(stop), &mut outcome);
-                    continue;
-                }
-            };
-
-            let plan = Plan::Segment {
-                damaged_ranges,
-                preferred,
-            };
-            let repaired = self.rewrite(segment, &plan);
-            self.add_to_outcome(repaired, &mut outcome);
-        }
-
-        if let Some(end) = prefix_end {
-            // Replace everything from the log start to at least the high watermark. Even records
-            // that the local cleaner has not reached may be compacted, if they were copied from
-            // another replica.
-            let prefix = i64::MIN..end.max(self.log.high_watermark());
-            // The prefix is replaced as a whole, so a segment in it that cannot be repaired blocks
-            // it.
-            if prefix.end <= blocked_from {
-                let repaired = self.rewrite_compacted(prefix, &mut outcome.lost);
-                self.add_to_outcome(repaired, &mut outcome);
-            }
-        }
+        self.rescan_accepted_losses();
+        self.repair_segments(&mut outcome);
 
         if self.log.damaged_ranges().is_empty() {
             let filled = self.fill_offset_gaps();
@@ -287,6 +245,106 @@ impl Round<'_> {
         }
 
         outcome
+    }
+
+    /// Scans the accepted losses once more before they are dropped, because the damage may have
+    /// been a read error that has ended.
+    fn rescan_accepted_losses(&self) {
+        for offsets in self.accepted {
+            if !self.needs_operator(offsets) {
+                // A failed scan can be ignored, because the rewrite then fails too.
+                drop(self.log.rescan(offsets.start));
+            }
+        }
+    }
+
+    /// Repairs each segment on its own where that is possible. The segments that the other replicas
+    /// have compacted differently are then replaced together, as a *prefix* of the log.
+    fn repair_segments(&mut self, outcome: &mut Outcome) {
+        // The offsets below this one are in no blocked segment.
+        let mut repairable_end = i64::MAX;
+
+        // If the first segments are missing, an empty placeholder segment stands for them. It
+        // cannot be repaired until the other replicas have confirmed where the log starts.
+        let mut blocked_placeholder_end = None;
+        if let Err(stop) = self.confirm_start() {
+            repairable_end = self.log.local_start_offset();
+            blocked_placeholder_end = self.log.missing_start().map(|missing| missing.end);
+            self.add_to_outcome(Err(stop), outcome);
+        }
+
+        let mut compacted_end = None;
+        for (segment, distrusted) in self.log.segments_to_repair() {
+            if blocked_placeholder_end == Some(segment.end) {
+                continue;
+            }
+
+            match self.repair_segment(&segment, distrusted.unwrap_or(NO_OFFSETS), outcome) {
+                SegmentResult::Handled => {}
+                SegmentResult::CompactedDifferently => compacted_end = Some(segment.end),
+                SegmentResult::Blocked => repairable_end = repairable_end.min(segment.start),
+            }
+        }
+        let Some(compacted_end) = compacted_end else {
+            return;
+        };
+
+        // The prefix reaches at least to the high watermark. Even records that the local cleaner
+        // has not reached may be compacted, if they were copied from another replica.
+        let prefix_end = compacted_end.max(self.log.high_watermark());
+        if prefix_end <= repairable_end {
+            let repaired = self.rewrite_compacted(i64::MIN..prefix_end, &mut outcome.lost);
+            self.add_to_outcome(repaired, outcome);
+        }
+    }
+
+    /// Surveys a segment, and rewrites it with [`Plan::Segment`] if that is safe.
+    ///
+    /// The segment is damaged, or a check has requested its rewrite. `distrusted` has the offsets
+    /// that are readable, but that such a check wants to be taken from another replica.
+    fn repair_segment(
+        &mut self,
+        segment: &Range<i64>,
+        distrusted: Range<i64>,
+        outcome: &mut Outcome,
+    ) -> SegmentResult {
+        let damaged_ranges = self.damage_in(segment);
+        let surveyed =
+            self.survey_segment(segment, &damaged_ranges, &distrusted, &mut outcome.lost);
+        let copies = match surveyed {
+            Ok(copies) => copies,
+            Err(stop) => {
+                self.add_to_outcome(Err(stop), outcome);
+                return SegmentResult::Blocked;
+            }
+        };
+
+        // An earlier rewrite could not drop the lost offsets without exposing aborted records.
+        // Another attempt would fail in the same way until the operator accepts that.
+        if self.is_refused(segment, &outcome.lost) {
+            return SegmentResult::Handled;
+        }
+
+        // Choose the readable offsets that are taken from another replica.
+        let is_uncompacted = self.log.is_uncompacted();
+        let preferred = match copies {
+            Copies::Exact if is_uncompacted => distrusted,
+            // A compacted log keeps its readable batches, so that it does not mix two states of
+            // compaction.
+            Copies::Exact => NO_OFFSETS,
+            // Compaction cannot explain the difference, so the batches that surround the damage may
+            // not be the original ones either.
+            Copies::Different if is_uncompacted => segment.clone(),
+            Copies::Different => return SegmentResult::CompactedDifferently,
+        };
+
+        let plan = Plan::Segment {
+            damaged_ranges,
+            preferred,
+        };
+        let repaired = self.rewrite(segment.clone(), &plan);
+        self.add_to_outcome(repaired, outcome);
+        SegmentResult::Handled
     }
 
     /// Adds the result of one step to the outcome. Lost offsets are already in it.
@@ -298,10 +356,11 @@ impl Round<'_> {
             Err(Stop::Waiting) => outcome.is_waiting = true,
             Err(Stop::Local(error)) => {
                 // The rewrite may have hit damage that was unknown. The next round includes it.
-                if let CleanError::Storage(cause) = &error
-                    && let Ok(true) = self.log.record_new_damage(cause, Blocking::Allowed)
-                {
-                    return;
+                if let CleanError::Storage(cause) = &error {
+                    let is_new_damage = self.log.record_new_damage(cause, Blocking::Allowed);
+                    if matches!(is_new_damage, Ok(true)) {
+                        return;
+                    }
                 }
 
                 let partition = self.log.topic_partition();
@@ -318,65 +377,84 @@ impl Round<'_> {
         &mut self,
         segment: &Range<i64>,
         damaged_ranges: &[DamagedRange],
-        preferred: &Range<i64>,
+        distrusted: &Range<i64>,
         lost: &mut Vec<Range<i64>>,
     ) -> Result<Copies, Stop> {
         let offsets = segment.start.max(self.log.local_start_offset())..segment.end;
+        self.retry_oversized(&offsets)?;
 
-        // If the batches did not fit in an earlier round, do not fetch them again until there is
-        // space.
-        let oversized = &mut self.progress.oversized;
-        if let Some((_, bytes)) = oversized.iter().find(|(earlier, _)| *earlier == offsets) {
-            self.log
-                .disk()
-                .check_free_space(*bytes)
-                .map_err(CleanError::from)?;
-        }
-        oversized.retain(|(earlier, _)| earlier.end != offsets.end);
-
-        let mut is_exact = true;
-        let mut is_accepted = true;
+        let mut copies = Copies::Exact;
+        let mut are_losses_accepted = true;
         let mut fetched_bytes = 0;
         for range in damaged_ranges {
             let survey = self.survey(offsets_of(range))?;
             fetched_bytes += survey.bytes;
-
-            // Damage at the end of a segment may be smaller than its batches were, for example if
-            // the file was cut off. Without compaction, complete copies are the original batches
-            // whatever their size.
-            let is_original = self.log.is_uncompacted()
-                && range.next_offset == segment.end
-                && !survey.is_compacted
-                && survey.bytes > 0;
-            is_exact &= survey.fits(range) || is_original;
-
-            is_accepted &= survey.lost.iter().all(|offsets| self.is_accepted(offsets));
+            if !self.has_original_batches(&survey, range, segment.end) {
+                copies = Copies::Different;
+            }
+            are_losses_accepted &= survey.lost.iter().all(|offsets| self.is_accepted(offsets));
             lost.extend(survey.lost);
         }
 
-        // In a compacted log, any batch at the preferred offsets would mix two states of
+        // In a compacted log, any batch that replaces a readable one would mix two states of
         // compaction.
-        if !preferred.is_empty() && !self.log.is_uncompacted() {
-            let survey = self.survey(preferred.start..preferred.end.min(segment.end))?;
-            is_exact &= survey.bytes == 0;
+        if !distrusted.is_empty() && !self.log.is_uncompacted() {
+            let survey = self.survey(distrusted.start..distrusted.end.min(segment.end))?;
+            if survey.bytes > 0 {
+                copies = Copies::Different;
+            }
         }
 
-        if !is_accepted {
+        if !are_losses_accepted {
             return Err(Stop::Lost);
         }
 
         // Check the space for the fetched batches. The local size of the segment is no estimate,
         // because its file may be missing.
         if let Err(error) = self.log.disk().check_free_space(fetched_bytes) {
-            self.progress.oversized.push((offsets, fetched_bytes));
+            self.progress.oversized.push(OversizedSegment {
+                offsets,
+                fetched_bytes,
+            });
             return Err(Stop::Local(error.into()));
         }
 
-        Ok(if is_exact {
-            Copies::Exact
-        } else {
-            Copies::Different
-        })
+        Ok(copies)
+    }
+
+    /// Removes the segment at `offsets` from the oversized ones. Fails instead if the disk still
+    /// has no space for its batches, so that they are not fetched in vain.
+    fn retry_oversized(&mut self, offsets: &Range<i64>) -> Result<(), Stop> {
+        let oversized = &mut self.progress.oversized;
+        if let Some(segment) = oversized.iter().find(|segment| segment.offsets == *offsets) {
+            self.log
+                .disk()
+                .check_free_space(segment.fetched_bytes)
+                .map_err(CleanError::from)?;
+        }
+
+        // Compare only the end, because the start advances with the log start offset.
+        oversized.retain(|segment| segment.offsets.end != offsets.end);
+        Ok(())
+    }
+
+    /// Returns whether the surveyed batches are the ones that this replica had in `range`.
+    fn has_original_batches(
+        &self,
+        survey: &Survey,
+        range: &DamagedRange,
+        segment_end: i64,
+    ) -> bool {
+        if survey.fits(range) {
+            return true;
+        }
+
+        // Damage at the end of a segment may be smaller than its batches were, for example if the
+        // file was cut off. Without compaction, complete copies are the original batches whatever
+        // their size.
+        let is_at_segment_end = range.next_offset == segment_end;
+        let is_complete_copy = survey.bytes > 0 && !survey.is_compacted;
+        is_at_segment_end && is_complete_copy && self.log.is_uncompacted()
     }
 
     /// Returns whether all of `lost` may be dropped.
@@ -397,9 +475,8 @@ impl Round<'_> {
     /// changed since.
     fn needs_operator(&self, lost: &Range<i64>) -> bool {
         let current = self.log.damaged_ranges();
-        let is_unchanged = |(offsets, damage): &(Range<i64>, Vec<DamagedRange>)| {
-            offsets == lost && *damage == *current
-        };
+        let is_unchanged =
+            |refused: &RefusedLoss| refused.offsets == *lost && refused.damage == *current;
         !self.is_accepted_by_operator(lost) && self.progress.refused.iter().any(is_unchanged)
     }
 
@@ -442,40 +519,70 @@ impl Round<'_> {
         lost: &mut Vec<Range<i64>>,
     ) -> Result<(), Stop> {
         let oldest_ms = self.oldest_timestamp_ms(&prefix)?;
-        let may_combine = self.is_recent(oldest_ms);
+        let may_have_expired_tombstones = !self.is_recent(oldest_ms);
 
-        // Exclude the outdated replicas. If a tombstone may have expired, they stay excluded, and
-        // the batches that only they have count as lost.
-        self.sources.high_watermark_min = prefix.end;
-        if !may_combine {
-            let lost_before = lost.len();
-            for range in self.damage_in(&prefix) {
-                let survey = self.survey(offsets_of(&range))?;
-                lost.extend(
-                    survey
-                        .lost
-                        .into_iter()
-                        .filter(|offsets| !self.is_accepted(offsets)),
-                );
-            }
-            if lost.len() > lost_before {
-                return Err(Stop::Lost);
-            }
+        // Exclude the outdated replicas from all following fetches.
+        self.sources.high_watermark_min = Some(prefix.end);
+        if may_have_expired_tombstones {
+            // They stay excluded, so the batches that only they have are lost.
+            self.check_no_further_losses(&prefix, lost)?;
         }
 
         match self.rewrite_from_one_replica(&prefix) {
+            // No single replica can replace this one, so a combination is the last option.
             Err(Stop::Lost) => {}
             replaced => return replaced,
         }
 
-        // No single replica can replace this one, so combine them where that is safe or accepted.
-        if may_combine {
-            // No tombstone can have expired, so outdated replicas are usable again.
-            self.sources.high_watermark_min = i64::MIN;
+        if may_have_expired_tombstones {
+            self.combine_where_accepted(&prefix, lost)
+        } else {
+            self.combine_all_replicas()
         }
+    }
+
+    /// Surveys the damage in `prefix` again. Adds the losses that are not accepted to `lost`, and
+    /// fails if there are any.
+    fn check_no_further_losses(
+        &mut self,
+        prefix: &Range<i64>,
+        lost: &mut Vec<Range<i64>>,
+    ) -> Result<(), Stop> {
+        let mut result = Ok(());
+        for range in self.damage_in(prefix) {
+            let survey = self.survey(offsets_of(&range))?;
+            for offsets in survey.lost {
+                if !self.is_accepted(&offsets) {
+                    lost.push(offsets);
+                    result = Err(Stop::Lost);
+                }
+            }
+        }
+        result
+    }
+
+    /// Rewrites each segment with [`Plan::Combination`]. No tombstone can have expired, so this is
+    /// safe even with the batches of outdated replicas.
+    fn combine_all_replicas(&mut self) -> Result<(), Stop> {
+        self.sources.high_watermark_min = None;
+
         for (segment, _) in self.log.segments_to_repair() {
             let damaged_ranges = self.damage_in(&segment);
-            if may_combine || damaged_ranges.is_empty() || self.has_accepted_loss(&damaged_ranges) {
+            self.rewrite(segment, &Plan::Combination { damaged_ranges })?;
+        }
+        Ok(())
+    }
+
+    /// Rewrites the segments with [`Plan::Combination`] that have no damage or an accepted loss.
+    /// Adds the damage of the other segments in `prefix` to `lost`.
+    fn combine_where_accepted(
+        &mut self,
+        prefix: &Range<i64>,
+        lost: &mut Vec<Range<i64>>,
+    ) -> Result<(), Stop> {
+        for (segment, _) in self.log.segments_to_repair() {
+            let damaged_ranges = self.damage_in(&segment);
+            if damaged_ranges.is_empty() || self.has_accepted_loss(&damaged_ranges) {
                 self.rewrite(segment, &Plan::Combination { damaged_ranges })?;
             } else if segment.start < prefix.end {
                 // Report the damage as lost, so that an operator can accept the risk of a
@@ -575,62 +682,71 @@ impl Round<'_> {
         // Each step appends the intact batches before a damaged range, and then that range.
         let mut offset = offsets.start;
         let mut dropped = Vec::new();
-        for damaged in damaged_ranges.iter().map(Some).chain([None]) {
-            let range = match damaged {
-                Some(damaged) => offsets_of(damaged),
-                // The last step has only the intact batches after the last damaged range.
-                None => offsets.end..offsets.end,
-            };
-            while offset < range.start {
-                offset = self.append_intact(&mut rewrite, offset..range.start, &preferred, plan)?;
-            }
-            let fetched = self.fetch(offset..range.end, Some(&mut rewrite))?;
+        for range in &damaged_ranges {
+            let intact = offset..range.first_offset;
+            offset = self.append_intact(&mut rewrite, intact, &preferred, plan)?;
+            let fetched = self.fetch_damaged(offset..range.next_offset, Some(&mut rewrite))?;
 
             // The source may differ from the one in the survey, or may have been compacted since.
             let must_fit = !is_compacted_differently && !self.log.is_uncompacted();
-            if must_fit && damaged.is_some_and(|range| !fetched.fits(range)) {
+            if must_fit && !fetched.fits(range) {
                 return Err(CleanError::Aborted.into());
             }
-
-            // Outdated replicas were admitted because the surveyed batches were too recent for an
-            // expired tombstone. This fetch may have been served by another replica than the
-            // survey, with older batches, so check their age again.
-            let uses_any_replica = matches!(plan, Plan::Combination { .. })
-                && self.sources.high_watermark_min == i64::MIN;
-            if uses_any_replica
-                && let Some(first_ms) = fetched.first_ms
-                && !self.is_recent(first_ms)
-            {
-                return Err(Stop::Waiting);
-            }
-
+            self.check_plan_holds(plan, &fetched)?;
             dropped.extend(fetched.lost);
 
-            // The only source must have everything. Even if the loss is accepted, the next replica
-            // may have these offsets.
-            if *plan == Plan::OneReplica && !dropped.is_empty() {
-                return Err(Stop::Lost);
-            }
-
             // The last appended batch may reach beyond the range.
-            offset = range.end.max(rewrite.next_offset());
+            offset = range.next_offset.max(rewrite.next_offset());
         }
-
-        if let Some(offset) = self.unconfirmed.first_unconfirmed() {
-            let source = self.sources.replicas.first().map(|source| source.broker_id);
-            tracing::warn!(
-                partition = %self.log.topic_partition(),
-                offset,
-                ?source,
-                "another replica lacks the latest value of a key; not using it for the repair"
-            );
-            return Err(Stop::Lost);
-        }
+        self.append_intact(&mut rewrite, offset..offsets.end, &preferred, plan)?;
+        self.check_values_confirmed()?;
 
         let segments = rewrite.finish(is_compacted_differently)?;
         let is_damaged = !damaged_ranges.is_empty();
         self.report_rewrite(&offsets, segments, is_damaged, &dropped);
         Ok(())
+    }
+
+    /// Fails if the batches that were fetched for a damaged range violate the condition under which
+    /// `plan` is safe.
+    fn check_plan_holds(&self, plan: &Plan, fetched: &Survey) -> Result<(), Stop> {
+        match plan {
+            Plan::Segment { .. } => {}
+            // Outdated replicas were admitted if the surveyed batches were too recent for an
+            // expired tombstone. This fetch may have been served by another replica than the
+            // survey, with older batches, so check their age again.
+            Plan::Combination { .. } => {
+                let admits_outdated = self.sources.high_watermark_min.is_none();
+                if admits_outdated && fetched.first_ms.is_some_and(|ms| !self.is_recent(ms)) {
+                    return Err(Stop::Waiting);
+                }
+            }
+            // The only source must have everything. Even if the loss is accepted, the next replica
+            // may have these offsets.
+            Plan::OneReplica => {
+                let lacks_offsets = !fetched.lost.is_empty();
+                if lacks_offsets {
+                    return Err(Stop::Lost);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the source of [`Plan::OneReplica`] has not sent the latest value of a local key.
+    fn check_values_confirmed(&self) -> Result<(), Stop> {
+        let Some(offset) = self.unconfirmed.first_unconfirmed() else {
+            return Ok(());
+        };
+
+        let source = self.sources.replicas.first().map(|source| source.broker_id);
+        tracing::warn!(
+            partition = %self.log.topic_partition(),
+            offset,
+            ?source,
+            "another replica lacks the latest value of a key; not using it for the repair"
+        );
+        Err(Stop::Lost)
     }
 
     /// Logs and counts a finished rewrite.
@@ -654,8 +770,8 @@ impl Round<'_> {
         self.counts.record_rewrite(segments, dropped);
     }
 
-    /// Appends the next batches of `intact`, which has no damaged range. Returns the offset from
-    /// which to continue.
+    /// Appends all batches of `intact`, which has no damaged range. Returns the offset from which
+    /// to continue.
     fn append_intact(
         &mut self,
         rewrite: &mut Rewrite<'_>,
@@ -663,46 +779,67 @@ impl Round<'_> {
         preferred: &Range<i64>,
         plan: &Plan,
     ) -> Result<i64, Stop> {
-        let offset = intact.start;
-        if !preferred.contains(&offset) {
+        let mut offset = intact.start;
+        while offset < intact.end {
+            if preferred.contains(&offset) {
+                offset = self.append_preferred(rewrite, offset..intact.end, preferred.end, plan)?;
+                continue;
+            }
+
             // Copy the local batches, but stop where the preferred offsets begin.
-            let end = if offset < preferred.start {
+            let local_end = if offset < preferred.start {
                 intact.end.min(preferred.start)
             } else {
                 intact.end
             };
             let is_single_batch = false;
-            return Ok(rewrite.copy(offset..end, is_single_batch)?);
+            offset = rewrite.copy(offset..local_end, is_single_batch)?;
         }
+        Ok(offset)
+    }
 
+    /// Appends the next batches of `intact` from another replica, at most up to `preferred_end`.
+    /// Returns the offset from which to continue.
+    fn append_preferred(
+        &mut self,
+        rewrite: &mut Rewrite<'_>,
+        intact: Range<i64>,
+        preferred_end: i64,
+        plan: &Plan,
+    ) -> Result<i64, Stop> {
         // With `Plan::OneReplica`, the source replaces the local batches, so there is no fallback
         // to them.
-        let is_replaced = *plan == Plan::OneReplica;
-        let wanted = offset..intact.end.min(preferred.end);
-        match self.sources.find(wanted, offset, Local::Readable) {
-            // The other plans take only a complete copy. One from which compaction has removed
-            // records is not better than the local batch.
-            Found::Batches(copy) if is_replaced || !copy.is_compacted => {
-                let end = rewrite.offsets().end;
-                self.append(rewrite, &copy, offset..end)
-            }
-            Found::Unavailable => Err(Stop::Waiting),
-            _ if is_replaced => Err(Stop::Lost),
-            // Keep one local batch. The other replicas may have the next one.
-            _ => {
-                let is_single_batch = true;
-                Ok(rewrite.copy(intact, is_single_batch)?)
-            }
+        let has_fallback = *plan != Plan::OneReplica;
+        let offset = intact.start;
+        let wanted = offset..intact.end.min(preferred_end);
+
+        let usable_copy = match self.sources.find(wanted, offset, Local::Readable) {
+            // A copy from which compaction has removed records is not better than the local batch.
+            Found::Batches(copy) if has_fallback && copy.is_compacted => None,
+            Found::Batches(copy) => Some(copy),
+            Found::Missing { .. } => None,
+            Found::Unavailable => return Err(Stop::Waiting),
+        };
+        if let Some(copy) = usable_copy {
+            let end = rewrite.offsets().end;
+            return self.append(rewrite, &copy, offset..end);
         }
+        if !has_fallback {
+            return Err(Stop::Lost);
+        }
+
+        // Keep one local batch. The other replicas may have the next one.
+        let is_single_batch = true;
+        Ok(rewrite.copy(intact, is_single_batch)?)
     }
 
     /// Finds out which of `offsets` the other replicas have. Writes nothing.
     fn survey(&mut self, offsets: Range<i64>) -> Result<Survey, Stop> {
-        self.fetch(offsets, None)
+        self.fetch_damaged(offsets, None)
     }
 
     /// Fetches damaged offsets, and appends them if there is a `rewrite`.
-    fn fetch(
+    fn fetch_damaged(
         &mut self,
         offsets: Range<i64>,
         mut rewrite: Option<&mut Rewrite<'_>>,
@@ -754,7 +891,10 @@ impl Round<'_> {
         let hides_aborted = rewrite.append_lost(lost.clone())?;
         if !hides_aborted && !self.is_accepted_by_operator(lost) {
             let damage = self.log.damaged_ranges().to_vec();
-            self.progress.refused.push((lost.clone(), damage));
+            self.progress.refused.push(RefusedLoss {
+                offsets: lost.clone(),
+                damage,
+            });
             return Err(Stop::Lost);
         }
         Ok(())
@@ -764,11 +904,11 @@ impl Round<'_> {
     /// replicas have reported as missing.
     pub(super) fn first_available(&mut self, offsets: Range<i64>) -> Result<i64, Stop> {
         // Continue an unfinished search of an earlier round.
-        let excluded = &self.progress.excluded;
-        let resumed = excluded
+        let searched = &self.progress.searched;
+        let earlier_search = searched
             .iter()
             .position(|range| range.contains(&offsets.start));
-        let mut offset = resumed.map_or(offsets.start, |index| excluded[index].end);
+        let mut offset = earlier_search.map_or(offsets.start, |index| searched[index].end);
 
         for _ in 0..SEARCH_STEPS_MAX {
             // Retention continues during the search.
@@ -777,10 +917,9 @@ impl Round<'_> {
                 return Ok(offsets.end);
             }
 
-            // `i64::MIN`: any batch with this offset counts, wherever it starts.
             match self
                 .sources
-                .find(offset..offsets.end, i64::MIN, Local::Damaged)
+                .find(offset..offsets.end, NO_FLOOR, Local::Damaged)
             {
                 Found::Unavailable => return Err(Stop::Waiting),
                 Found::Batches(_) => return Ok(offset),
@@ -789,9 +928,9 @@ impl Round<'_> {
         }
 
         // The search has reached its limit of steps. Save its position for the next round.
-        match resumed {
-            Some(index) => self.progress.excluded[index].end = offset,
-            None => self.progress.excluded.push(offsets.start..offset),
+        match earlier_search {
+            Some(index) => self.progress.searched[index].end = offset,
+            None => self.progress.searched.push(offsets.start..offset),
         }
         Err(Stop::Waiting)
     }
@@ -807,20 +946,19 @@ impl Round<'_> {
             self.counts.record_fetched(bytes.len());
             self.unconfirmed.confirm(batch, bytes);
 
-            match batch {
-                // The source has replaced lost records by an empty batch, which can reach beyond
-                // the offsets that are repaired here. Append only the part within `bounds`.
-                AnyBatch::Current(header)
-                    if header.record_count == 0
-                        && (header.base_offset < bounds.start
-                            || header.next_offset() > bounds.end) =>
-                {
-                    let start = header.base_offset.max(bounds.start);
-                    let end = header.next_offset().min(bounds.end);
-                    rewrite.append_empty(start..end)?;
+            // The source may have replaced lost records by an empty batch, which can reach beyond
+            // the offsets that are repaired here. Only the part within `bounds` is appended.
+            if let AnyBatch::Current(header) = batch
+                && header.record_count == 0
+            {
+                let offsets = header.base_offset..header.next_offset();
+                let trimmed = offsets.start.max(bounds.start)..offsets.end.min(bounds.end);
+                if trimmed != offsets {
+                    rewrite.append_empty(trimmed)?;
+                    continue;
                 }
-                _ => rewrite.append(batch, bytes)?,
             }
+            rewrite.append(batch, bytes)?;
         }
 
         Ok(copy.next_offset.max(rewrite.next_offset()))

@@ -7,7 +7,11 @@
 //! A leader without new records holds a request for `replica.fetch.wait.max.ms`. If this node
 //! starts to follow another partition meanwhile, `acks=all` writes to that partition wait as well.
 //! The fetcher therefore cancels the request in flight by closing the connection, and sends a new
-//! one that includes the partition.
+//! one that includes the partition:
+//!
+//! 1. `Fetcher::add` notifies `added`.
+//! 2. `wait_until_cancel_due` receives the notification, and gives the response a short time.
+//! 3. `response_or_cancel` closes the connection. The next request cannot be cancelled.
 //!
 //! A replica is *unwritable* after a write has failed, usually because its disk is full. It fetches
 //! no records until a test write succeeds.
@@ -162,7 +166,7 @@ impl Fetcher {
             match self.next_step() {
                 // `changes` has only the differences from the previous request of the fetch
                 // session.
-                Step::Fetch(changes) => self.send_fetch(changes).await,
+                Step::Fetch(changes) => self.fetch_and_process(changes).await,
                 Step::Sleep(None) => self.wake.notified().await,
                 Step::Sleep(Some(until)) => {
                     tokio::select! {
@@ -198,21 +202,21 @@ impl Fetcher {
         }
     }
 
-    /// Requests the leader's log start offset and applies it to one replica. Returns `None` after a
-    /// failure; the next round repeats the request.
-    async fn follow_log_start_offset(
-        &self,
-        partition: Arc<Partition>,
-        leader: &dyn Leader,
-    ) -> Option<()> {
-        let position = partition.fetch_position(self.leader_id)?;
+    /// Requests the leader's log start offset and applies it to one replica. Failures are ignored,
+    /// because the caller repeats the request after its interval.
+    async fn follow_log_start_offset(&self, partition: Arc<Partition>, leader: &dyn Leader) {
+        let Some(position) = partition.fetch_position(self.leader_id) else {
+            return;
+        };
         let query = OffsetQuery {
             replica_id: self.cluster.node_id,
             partition: partition.name().clone(),
             leader_epoch: position.leader_epoch,
             spec: OffsetSpec::Earliest,
         };
-        let start = leader.offset(query).await.ok()?.ok()?;
+        let Ok(Ok(start)) = leader.offset(query).await else {
+            return;
+        };
 
         let data = LeaderData {
             // The leader's high watermark is never below its log start offset.
@@ -224,10 +228,8 @@ impl Fetcher {
             let replica = partition.clone();
             let now_ms = self.cluster.wall_ms();
             let applied = partition.queue(move || replica.append_fetched(&position, &data, now_ms));
-            applied.await?.ok()?;
+            let _ = applied.await;
         }
-
-        Some(())
     }
 
     fn next_step(&self) -> Step {
@@ -244,8 +246,8 @@ impl Fetcher {
     }
 
     /// Sends one fetch request and processes the partitions of its response.
-    async fn send_fetch(self: &Arc<Self>, changes: SessionChanges) {
-        let (leader, fetched) = match self.fetch(changes).await {
+    async fn fetch_and_process(self: &Arc<Self>, changes: SessionChanges) {
+        let (leader, fetched) = match self.send_fetch(changes).await {
             Ok(fetched) => fetched,
             Err(next_fetch) => {
                 self.schedule.lock().reset_session(next_fetch);
@@ -279,7 +281,7 @@ impl Fetcher {
     }
 
     /// Sends a fetch request. If it fails, returns when to repeat it.
-    async fn fetch(
+    async fn send_fetch(
         &self,
         changes: SessionChanges,
     ) -> Result<(Arc<dyn Leader>, Fetched), NextFetch> {
@@ -333,24 +335,27 @@ impl Fetcher {
                     self.may_cancel.store(true, Ordering::Relaxed);
                     return Some(response);
                 }
-                () = self.wait_until_cancel_due(), if self.may_cancel.load(Ordering::Relaxed) => {
-                    if leader.disconnect() {
-                        self.may_cancel.store(false, Ordering::Relaxed);
-                        *self.cancelled_at.lock() = Some(Instant::now());
-
-                        // Use the response if it has arrived before the disconnect. An error is
-                        // expected now, and must not count as a failure of the leader.
-                        return match in_flight.await {
-                            Ok(fetched) => Some(Ok(fetched)),
-                            Err(_) => None,
-                        };
-                    }
-
-                    // The connection is still being opened, so there is nothing to close. Restore
-                    // the notification that the wait has consumed, in order to try again.
-                    self.added.notify_one();
-                }
+                () = self.wait_until_cancel_due(), if self.may_cancel.load(Ordering::Relaxed) => {}
             }
+
+            let has_disconnected = leader.disconnect();
+            if has_disconnected {
+                break;
+            }
+
+            // The connection is still being opened, so there is nothing to close. The wait has
+            // consumed the notification, so repeat it in order to try again.
+            self.added.notify_one();
+        }
+
+        self.may_cancel.store(false, Ordering::Relaxed);
+        *self.cancelled_at.lock() = Some(Instant::now());
+
+        // Use the response if it has arrived before the disconnect. An error is expected now, and
+        // must not count as a failure of the leader.
+        match in_flight.await {
+            Ok(fetched) => Some(Ok(fetched)),
+            Err(_) => None,
         }
     }
 
@@ -388,7 +393,8 @@ impl Fetcher {
         let (connected, leader) =
             client.get_or_insert_with(|| (current.clone(), (self.connect)(&current.endpoint)));
 
-        if *connected != current {
+        let has_registered_again = *connected != current;
+        if has_registered_again {
             *client = None;
             return Err(NextFetch::Now);
         }

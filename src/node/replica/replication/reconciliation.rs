@@ -20,7 +20,8 @@
 //! - The newest local record is younger than `delete.retention.ms`. Later tombstones and markers
 //!   cannot have expired.
 //! - The follower was empty or reconciled in this leader epoch, and has been catching up since. The
-//!   leader retains tombstones and markers meanwhile.
+//!   leader retains tombstones and markers meanwhile. The follower tracks this with a `Progress`
+//!   entry for the partition, which each response renews until the follower has caught up.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -77,11 +78,29 @@ struct Connection {
     partition: Option<TopicIdPartition>,
 }
 
-/// The header of a batch, and all of its bytes.
-type Batch = (AnyBatch, Bytes);
+/// A complete batch of the leader.
+struct Batch {
+    header: AnyBatch,
+    /// The whole batch, including its header.
+    bytes: Bytes,
+}
 
-/// Complete batches of the leader. `None` follows the last ones.
-type Chunk = Option<Vec<Batch>>;
+/// A part of the leader's log, which the fetcher passes to the thread that removes the records.
+enum Chunk {
+    /// At least one batch.
+    Batches(Vec<Batch>),
+    /// The leader's log has been read up to the local log end.
+    End,
+}
+
+/// Whether the controller may elect this replica as the leader.
+enum Candidacy {
+    /// It is in the ISR, or the metadata does not have the partition.
+    InSync,
+    /// It is an eligible leader replica (ELR), or a last known one.
+    Eligible,
+    NotElectable,
+}
 
 /// What the follower does with the records of a response.
 pub(super) enum RecordsAction {
@@ -106,32 +125,44 @@ impl Fetcher {
         }
 
         // The leader retains tombstones and markers for a follower that has been catching up since
-        // it was empty (offset 0) or reconciled (`progress`).
+        // it was empty or reconciled. The entry that shows this is valid for one response.
         let batches = split(&data.records);
         let progress = self.take_progress(fetch, now_ms);
-        if position.offset == 0 || progress.is_some() {
+        let is_empty = position.offset == 0;
+        if is_empty || progress.is_some() {
             // An outdated response is not appended, so it does not count as progress.
             let is_current = position.offset == log.log_end_offset();
-            if is_current && ends_before(&batches, data.high_watermark) {
+            let is_still_behind = ends_before(&batches, data.high_watermark);
+            if is_current && is_still_behind {
                 self.renew_progress(fetch, progress, now_ms);
             }
             return Ok(RecordsAction::Append);
         }
 
-        // Without a gap, the follower has missed nothing. With one, it has missed a tombstone or
-        // marker only if that can have expired.
+        // Without a gap, the follower has missed nothing.
         if !has_gap(position.offset, &batches) {
             return Ok(RecordsAction::Append);
         }
+
+        // With a gap, it has missed a tombstone or marker only if that can have expired.
         let age_check = partition.queue(move || may_have_expired(&log, now_ms));
         let may_have_missed_tombstones = age_check.await.ok_or(ReplicaError::Offline)??;
-        if !may_have_missed_tombstones || !self.may_remove_records(partition)? {
+        if !may_have_missed_tombstones {
             return Ok(RecordsAction::Append);
         }
 
-        self.reconcile(fetch, data.log_start_offset).await?;
-        self.record_progress(fetch, self.cluster.wall_ms());
-        Ok(RecordsAction::FetchAgain)
+        // A replica must not remove records while the controller may elect it as the leader.
+        match self.candidacy(partition) {
+            // The fetch is retried: either the metadata of this node is outdated, or the leader is
+            // about to remove this replica from the ISR.
+            Candidacy::InSync => Err(failed("the replica is still in the ISR")),
+            Candidacy::Eligible => Ok(RecordsAction::Append),
+            Candidacy::NotElectable => {
+                self.reconcile(fetch, data.log_start_offset).await?;
+                self.record_progress(fetch, self.cluster.wall_ms());
+                Ok(RecordsAction::FetchAgain)
+            }
+        }
     }
 
     /// Records that a follower is still catching up with the high watermark.
@@ -165,22 +196,20 @@ impl Fetcher {
         catching_up.insert(fetch.partition.id(), progress);
     }
 
-    /// Returns whether this replica may remove records, which it must not do while the controller
-    /// may elect it as the leader.
-    ///
-    /// Returns false for an eligible leader replica (ELR), which then appends without a
-    /// reconciliation. Fails for a member of the ISR, so that the fetch is retried: either the
-    /// metadata of this node is outdated, or the leader is about to remove it from the ISR.
-    fn may_remove_records(&self, partition: &Partition) -> Result<bool, ReplicaError> {
+    fn candidacy(&self, partition: &Partition) -> Candidacy {
         let image = self.cluster.image();
         let name = partition.name();
-        let id = &self.cluster.node_id;
+        let Some(state) = image.partition(&name.topic, name.partition) else {
+            return Candidacy::InSync;
+        };
 
-        match image.partition(&name.topic, name.partition) {
-            Some(state) if !state.isr.contains(id) => {
-                Ok(!state.elr.contains(id) && !state.last_known_elr.contains(id))
-            }
-            _ => Err(failed("the replica is still in the ISR")),
+        let id = &self.cluster.node_id;
+        if state.isr.contains(id) {
+            Candidacy::InSync
+        } else if state.elr.contains(id) || state.last_known_elr.contains(id) {
+            Candidacy::Eligible
+        } else {
+            Candidacy::NotElectable
         }
     }
 
@@ -220,7 +249,7 @@ impl Fetcher {
         let (sender, receiver) = mpsc::channel(1);
         let log = partition.log();
         let now_ms = self.cluster.wall_ms();
-        let removal = spawn_blocking(move || log.reconcile(offsets(receiver), now_ms));
+        let removal = spawn_blocking(move || log.reconcile(LeaderOffsets::new(receiver), now_ms));
         let read_result = self
             .send_chunks(connection, fetch, first_chunk, sender)
             .await;
@@ -250,8 +279,10 @@ impl Fetcher {
         sender: mpsc::Sender<Chunk>,
     ) -> Result<(), ReplicaError> {
         loop {
-            let last_batch = chunk.as_ref().and_then(|batches| batches.last());
-            let next_offset = last_batch.map(|(header, _)| header.next_offset());
+            let next_offset = match &chunk {
+                Chunk::Batches(batches) => batches.last().map(|last| last.header.next_offset()),
+                Chunk::End => None,
+            };
             if sender.send(chunk).await.is_err() {
                 return Ok(());
             }
@@ -263,8 +294,7 @@ impl Fetcher {
         }
     }
 
-    /// Returns at least one batch of the leader from `offset` on, or `None` if `offset` has reached
-    /// the local log end.
+    /// Returns the chunk of the leader's log that starts at `offset`.
     async fn read_leader(
         &self,
         connection: &mut Connection,
@@ -284,7 +314,7 @@ impl Fetcher {
         while Instant::now() < deadline {
             self.check_same_leader(fetch)?;
             if offset >= fetch.position.offset {
-                return Ok(None);
+                return Ok(Chunk::End);
             }
 
             if let Some(until) = throttle.closed_until()
@@ -301,7 +331,7 @@ impl Fetcher {
 
             // A leader sends no records while it throttles this replica, or waits for a repair.
             if !records.is_empty() {
-                return in_order(split(&records), offset).map(Some);
+                return trusted_batches(&records, offset).map(Chunk::Batches);
             }
         }
 
@@ -370,11 +400,14 @@ fn may_have_expired(log: &Log, now_ms: i64) -> Result<bool, ReplicaError> {
         .delete_retention_ms
         .saturating_sub(config.timestamp_after_max_ms);
 
-    let newest_ms = log.newest_record_ms()?;
+    // Without records, the age is unknown, so assume the worst.
+    let Some(newest_ms) = log.newest_record_ms()? else {
+        return Ok(true);
+    };
 
-    // Without records, the age is unknown, so assume the worst. A timestamp in the future counts as
-    // age 0, which still reaches `age_max_ms` if that is not positive.
-    Ok(newest_ms.is_none_or(|newest_ms| now_ms.saturating_sub(newest_ms).max(0) >= age_max_ms))
+    // A timestamp in the future counts as the current time.
+    let age_ms = now_ms.saturating_sub(newest_ms).max(0);
+    Ok(age_ms >= age_max_ms)
 }
 
 /// Returns the complete batches at the start of `records`.
@@ -383,7 +416,10 @@ fn split(records: &Bytes) -> Vec<Batch> {
         .map_while(Result::ok)
         .map(|positioned| {
             let range = positioned.position as usize..positioned.end() as usize;
-            (positioned.batch, records.slice(range))
+            Batch {
+                header: positioned.batch,
+                bytes: records.slice(range),
+            }
         })
         .collect()
 }
@@ -392,14 +428,14 @@ fn split(records: &Bytes) -> Vec<Batch> {
 fn ends_before(batches: &[Batch], offset: i64) -> bool {
     batches
         .last()
-        .is_some_and(|(last, _)| last.next_offset() < offset)
+        .is_some_and(|last| last.header.next_offset() < offset)
 }
 
 /// Returns whether an offset between `offset` and the end of the batches has no record. The header
 /// of a message set of magic 0 or 1 does not show this, so it counts as a gap.
 fn has_gap(mut offset: i64, batches: &[Batch]) -> bool {
-    for (batch, _) in batches {
-        let AnyBatch::Current(header) = batch else {
+    for batch in batches {
+        let AnyBatch::Current(header) = &batch.header else {
             return true;
         };
 
@@ -411,17 +447,20 @@ fn has_gap(mut offset: i64, batches: &[Batch]) -> bool {
     false
 }
 
-/// Checks that the offsets of the batches ascend, and returns the batches that can be trusted.
+/// Returns the batches of a response for `offset` that can be trusted. Fails unless they ascend.
 ///
 /// The checksum of a batch does not cover its base offset. If damage has raised that offset, the
 /// records in between appear to be compacted, and the follower would remove them. Only the
 /// following batch reveals this. The last of several batches is therefore dropped here; the next
 /// request reads it again, together with its successor.
-fn in_order(mut batches: Vec<Batch>, offset: i64) -> Result<Vec<Batch>, ReplicaError> {
+fn trusted_batches(records: &Bytes, offset: i64) -> Result<Vec<Batch>, ReplicaError> {
+    let mut batches = split(records);
+
     let starts_at_offset = batches
         .first()
-        .is_some_and(|(first, _)| first.last_offset() >= offset);
-    let is_ascending = batches.is_sorted_by(|(a, _), (b, _)| a.last_offset() < b.last_offset());
+        .is_some_and(|first| first.header.last_offset() >= offset);
+    let is_ascending =
+        batches.is_sorted_by(|one, next| one.header.last_offset() < next.header.last_offset());
     if !starts_at_offset || !is_ascending {
         return Err(failed(format_args!("invalid batches at offset {offset}")));
     }
@@ -432,27 +471,58 @@ fn in_order(mut batches: Vec<Batch>, offset: i64) -> Result<Vec<Batch>, ReplicaE
     Ok(batches)
 }
 
-/// Returns the offsets of the received records, for [`Log::reconcile`]. Ends early at a damaged
-/// batch. Blocks.
-fn offsets(mut receiver: mpsc::Receiver<Chunk>) -> impl Iterator<Item = i64> {
-    let chunks = std::iter::from_fn(move || receiver.blocking_recv());
-    let batches = chunks.flat_map(|chunk| match chunk {
-        Some(batches) => batches.into_iter().map(Some).collect(),
-        None => vec![None],
-    });
+/// The offsets of the leader's records, for [`Log::reconcile`]. The iterator blocks until the next
+/// chunk arrives. It ends early at a damaged batch, or if the fetcher stops sending chunks.
+struct LeaderOffsets {
+    /// `None` after a damaged batch.
+    chunks: Option<mpsc::Receiver<Chunk>>,
+    /// The rest of the current chunk.
+    batches: std::vec::IntoIter<Batch>,
+    /// The rest of the current batch.
+    offsets: std::vec::IntoIter<i64>,
+}
 
-    batches
-        .map_while(|batch| match batch {
-            Some(batch) => record_offsets(&batch),
-            // The log takes this offset as the proof that the sequence is complete.
-            None => Some(vec![i64::MAX]),
-        })
-        .flatten()
-        .fuse()
+impl LeaderOffsets {
+    /// The last offset of a complete sequence. Without it, the log aborts the removal.
+    const END_MARKER: i64 = i64::MAX;
+
+    fn new(chunks: mpsc::Receiver<Chunk>) -> Self {
+        Self {
+            chunks: Some(chunks),
+            batches: Vec::new().into_iter(),
+            offsets: Vec::new().into_iter(),
+        }
+    }
+}
+
+impl Iterator for LeaderOffsets {
+    type Item = i64;
+
+    fn next(&mut self) -> Option<i64> {
+        loop {
+            if let Some(offset) = self.offsets.next() {
+                return Some(offset);
+            }
+
+            let chunks = self.chunks.as_mut()?;
+            if let Some(batch) = self.batches.next() {
+                match record_offsets(&batch) {
+                    Some(offsets) => self.offsets = offsets.into_iter(),
+                    None => self.chunks = None,
+                }
+                continue;
+            }
+
+            match chunks.blocking_recv()? {
+                Chunk::Batches(batches) => self.batches = batches.into_iter(),
+                Chunk::End => return Some(Self::END_MARKER),
+            }
+        }
+    }
 }
 
 /// Returns the offsets of the records in a batch, or `None` if it is damaged.
-fn record_offsets((header, bytes): &Batch) -> Option<Vec<i64>> {
+fn record_offsets(Batch { header, bytes }: &Batch) -> Option<Vec<i64>> {
     if !header.crc_is_valid(bytes) {
         return None;
     }

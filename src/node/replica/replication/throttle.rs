@@ -15,32 +15,37 @@ use ottla_quota::{WindowedRate, Windows};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Time spans that bound the token bucket of a throttle.
+/// The sample windows of a throttle, which bound its token bucket.
 ///
 /// Kafka measures a rate over several sample windows (`replication.quota.window.num` and
 /// `replication.quota.window.size.seconds`), and forgets older traffic. The bucket imitates that:
 /// it saves up the bytes of at most one window, and owes those of at most all windows.
 #[derive(Clone, Copy, Debug)]
 struct Periods {
-    /// Maximum burst after a short pause, in seconds at the configured rate: one window.
-    burst_max_s: f64,
-    /// Maximum delay after a burst, in seconds: all windows.
-    delay_max_s: f64,
+    window_count: i32,
+    window_s: i32,
 }
 
 impl Periods {
-    /// Converts the spans back to the number and the size of Kafka's windows.
-    fn windows(self) -> Windows {
-        let count = (self.delay_max_s / self.burst_max_s) as i32;
-        Windows::new(count, self.burst_max_s as i32)
+    fn of(config: &impl Settings, windows_key: Key<i32>, window_seconds_key: Key<i32>) -> Self {
+        Self {
+            window_count: config.get(windows_key),
+            window_s: config.get(window_seconds_key),
+        }
     }
 
-    fn of(config: &impl Settings, windows_key: Key<i32>, window_seconds_key: Key<i32>) -> Self {
-        let burst_max_s = f64::from(config.get(window_seconds_key));
-        Self {
-            burst_max_s,
-            delay_max_s: burst_max_s * f64::from(config.get(windows_key)),
-        }
+    fn windows(self) -> Windows {
+        Windows::new(self.window_count, self.window_s)
+    }
+
+    /// Maximum burst after a short pause, in seconds at the configured rate: one window.
+    fn burst_max_s(self) -> f64 {
+        f64::from(self.window_s)
+    }
+
+    /// Maximum delay after a burst, in seconds: all windows.
+    fn delay_max_s(self) -> f64 {
+        f64::from(self.window_s) * f64::from(self.window_count)
     }
 }
 
@@ -102,7 +107,8 @@ struct Budget {
     available_bytes: f64,
     refilled_at: Instant,
 
-    /// Transferred bytes, for the metrics. Its times are relative to `created_at`.
+    /// Transferred bytes, for the metrics and to detect an idle throttle. Its times are relative to
+    /// `created_at`.
     rate: WindowedRate,
     created_at: Instant,
 }
@@ -144,9 +150,10 @@ impl Throttle {
         let now_ms = budget.age_ms();
         let windows = budget.periods.windows();
 
-        // A rate of 0 means that no window has traffic. As in Kafka, such an idle throttle starts
-        // without saved bytes, so the first transfer gets no burst. A debt remains.
-        if budget.rate.per_second(windows, now_ms) == 0.0 {
+        // As in Kafka, a throttle without traffic in any window starts without saved bytes, so the
+        // first transfer gets no burst. A debt remains.
+        let is_idle = budget.rate.per_second(windows, now_ms) == 0.0;
+        if is_idle {
             budget.available_bytes = budget.available_bytes.min(0.0);
         }
 
@@ -211,8 +218,8 @@ impl Budget {
 
     /// Keeps the balance between the maximum debt and the maximum burst.
     fn clamp(&mut self) {
-        let burst_max_bytes = self.bytes_for(self.periods.burst_max_s);
-        let debt_max_bytes = self.bytes_for(self.periods.delay_max_s);
+        let burst_max_bytes = self.bytes_for(self.periods.burst_max_s());
+        let debt_max_bytes = self.bytes_for(self.periods.delay_max_s());
         self.available_bytes = self
             .available_bytes
             .min(burst_max_bytes)
@@ -271,8 +278,8 @@ mod tests {
     use super::*;
 
     const KAFKA_DEFAULTS: Periods = Periods {
-        burst_max_s: 1.0,
-        delay_max_s: 11.0,
+        window_count: 11,
+        window_s: 1,
     };
 
     #[tokio::test(start_paused = true)]
@@ -281,6 +288,7 @@ mod tests {
         throttle.record(1 << 30);
         assert_eq!(throttle.closed_until(), None);
 
+        // Over a minute, the transfers have the configured rate.
         throttle.set_limit(1000, KAFKA_DEFAULTS);
         let started_at = Instant::now();
         let mut moved = 0;
@@ -298,6 +306,7 @@ mod tests {
         let held_back = throttle.closed_until().unwrap() - Instant::now();
         assert_eq!(held_back.as_secs(), 11, "what came at once is forgotten");
 
+        // A higher limit pays off the remaining debt of 11,000 bytes sooner.
         throttle.set_limit(1 << 20, KAFKA_DEFAULTS);
         sleep_until(Instant::now() + Duration::from_millis(11)).await;
         assert_eq!(throttle.closed_until(), None);
@@ -306,9 +315,10 @@ mod tests {
         throttle.record(2);
         assert!(throttle.closed_until().is_some());
 
+        // An idle throttle has saved no bytes, so the first transfer already causes a delay.
         let short = Periods {
-            burst_max_s: 2.0,
-            delay_max_s: 4.0,
+            window_count: 2,
+            window_s: 2,
         };
         throttle.set_limit(1000, short);
         sleep_until(Instant::now() + Duration::from_secs(60)).await;

@@ -83,7 +83,7 @@ impl VerifiedAborts {
     /// Verifies the transactions with records at `offsets`, unless this process has written or
     /// verified them. Blocks.
     pub fn verify_range(&self, log: &Log, offsets: Range<i64>) -> Result<(), ReadError> {
-        let start = self.verified_end(offsets.start);
+        let start = self.first_unverified(offsets.start);
         let end = offsets.end.min(log.unchecked_end());
         self.verify_transactions(log, start..end)
     }
@@ -113,27 +113,19 @@ impl VerifiedAborts {
             return Ok(());
         }
 
-        // A read ends within its segment. If the rest of that segment is verified, no disk access
-        // is needed.
-        let first_offset = read.first_offset.max(log.local_start_offset());
-        let start = self.verified_end(first_offset);
-        let segments = log.segments();
-        let next = segments.partition_point(|segment| segment.base_offset() <= read.first_offset);
-        let segment_end = segments
-            .get(next)
-            .map_or(i64::MAX, |next| next.base_offset());
-        if start >= segment_end.min(log.unchecked_end()) {
+        let start = self.first_unverified(read.first_offset.max(log.local_start_offset()));
+
+        // Finding the end of the read needs the disk. But a read ends within its segment, so that
+        // is unnecessary if the rest of the segment is verified.
+        let unchecked_end = segment_end(log, read.first_offset).min(log.unchecked_end());
+        if start >= unchecked_end {
             return Ok(());
         }
-
         if blocking == Blocking::Forbidden {
             return Err(StorageError::WouldBlock.into());
         }
 
-        // The result of a read does not contain its end offset, so find that in the last header.
-        let mut headers = headers_of(slice);
-        let last = std::iter::from_fn(|| headers.next_header()?.ok()).last();
-        let end = last.map_or(start, |last| last.batch.next_offset());
+        let end = end_offset_of(slice).unwrap_or(start);
         self.verify_transactions(log, start..end)
     }
 
@@ -147,47 +139,42 @@ impl VerifiedAborts {
         let mut transactions = Transactions::default();
         transactions.log_start_offset = log.local_start_offset();
 
-        // `offset` is the position of the next read. `verified_end` stays behind it, at the start
-        // of the oldest transaction whose marker has not been read yet.
-        let mut offset = offsets.start;
+        // `verified_end` stays behind `read_offset`, at the start of the oldest transaction whose
+        // marker has not been read yet.
+        let mut read_offset = offsets.start;
         let mut verified_end = offsets.start;
 
         while verified_end < offsets.end {
-            offset = offset.max(log.local_start_offset());
-            let read = match log.read(&ReadOptions::new(offset, READ_BYTES, ReadBound::LogEnd)) {
-                // Nothing can be verified beyond corrupt batches. That is safe, because the log
-                // does not serve transactions whose markers may be among them. The range stays
-                // unverified.
+            read_offset = read_offset.max(log.local_start_offset());
+            let chunk = match read_chunk(log, read_offset) {
+                Ok(Some(chunk)) => chunk,
+                Ok(None) => break,
+                // Nothing can be verified beyond corrupt batches, so the range is not recorded as
+                // verified. That is safe, because the log does not serve transactions whose markers
+                // may be among these batches.
                 Err(ReadError::Corrupt { .. }) => return Ok(()),
-                read => read?,
-            };
-            // Stop at the log end, or if the read contains no usable batch.
-            let Some(slice) = &read.slice else {
-                break;
-            };
-            let Some((batches, end)) = transactional_batches(slice) else {
-                break;
+                Err(error) => return Err(error),
             };
 
-            let wrong_segments = check_indexes(log, offset..end, &batches, &mut transactions)?;
-            for base in wrong_segments {
-                self.reject(log, base)?;
+            for base in find_wrong_indexes(log, &chunk, &mut transactions)? {
+                self.reject_once(log, base);
+                check_rebuilt(log, base)?;
             }
 
             // Advance by at least one offset, so that the loop ends whatever the headers contain.
-            offset = end.max(offset + 1);
-            verified_end = transactions.first_open_offset().unwrap_or(offset);
+            read_offset = chunk.offsets.end.max(read_offset + 1);
+            verified_end = transactions.first_open_offset().unwrap_or(read_offset);
         }
 
-        // After an early stop, the transactions that are still open have no marker to compare, so
+        // If the log has ended, the transactions that are still open have no marker to compare, so
         // all of `offsets` counts as verified.
         self.add(offsets.start..verified_end.max(offsets.end));
         Ok(())
     }
 
-    /// Rejects the index of the segment with base offset `base`, once per process. Fails with
-    /// `WrongTxnIndex` until the repair has rebuilt the index.
-    fn reject(&self, log: &Log, base: i64) -> Result<(), StorageError> {
+    /// Rejects the index of the segment with base offset `base`, unless this process has rejected
+    /// it before.
+    fn reject_once(&self, log: &Log, base: i64) {
         let mut rejected = self.rejected.lock();
         if rejected.insert(base) {
             tracing::warn!(
@@ -197,15 +184,10 @@ impl VerifiedAborts {
             );
             log.reject_txn_index(base);
         }
-        drop(rejected);
-
-        // This lookup only tests whether the rejected index is still in place.
-        log.aborted_transactions(base, base)?;
-        Ok(())
     }
 
     /// Returns the first offset from `offset` on that is not verified.
-    fn verified_end(&self, offset: i64) -> i64 {
+    fn first_unverified(&self, offset: i64) -> i64 {
         let ranges = self.ranges.lock();
         let containing = ranges.iter().find(|range| range.contains(&offset));
         containing.map_or(offset, |range| range.end)
@@ -227,17 +209,61 @@ impl VerifiedAborts {
     }
 }
 
-/// The header of a batch, and its outcome if it is a transaction marker.
-type TransactionalBatch = (BatchHeader, Option<EndTxn>);
+/// Fails with `WrongTxnIndex` until the repair has rebuilt the rejected index of the segment with
+/// base offset `base`.
+fn check_rebuilt(log: &Log, base: i64) -> Result<(), StorageError> {
+    // Any lookup in a rejected index fails, even one for an empty range.
+    log.aborted_transactions(base, base)?;
+    Ok(())
+}
+
+/// Returns the base offset of the segment after the one with `offset`, or `i64::MAX` if that is the
+/// last one.
+fn segment_end(log: &Log, offset: i64) -> i64 {
+    let segments = log.segments();
+    let next = segments.partition_point(|segment| segment.base_offset() <= offset);
+    segments
+        .get(next)
+        .map_or(i64::MAX, |next| next.base_offset())
+}
+
+/// Returns the offset after the last intact batch of a slice. Blocks.
+fn end_offset_of(slice: &FileSlice) -> Option<i64> {
+    let mut headers = headers_of(slice);
+    let mut end_offset = None;
+    while let Some(Ok(positioned)) = headers.next_header() {
+        end_offset = Some(positioned.batch.next_offset());
+    }
+    end_offset
+}
 
 fn headers_of(slice: &FileSlice) -> BatchIter<'_> {
     let end = slice.position + slice.len as u64;
     BatchIter::headers(&slice.file, slice.position, end)
 }
 
-/// Returns the transactional batches in a slice with the outcomes of the markers, and the offset
-/// after the last intact batch. Returns `None` if no batch is intact.
-fn transactional_batches(slice: &FileSlice) -> Option<(Vec<TransactionalBatch>, i64)> {
+/// The result of one read, which is within one segment.
+struct Chunk {
+    /// From the requested offset to the end of the last intact batch.
+    offsets: Range<i64>,
+    batches: Vec<TransactionalBatch>,
+}
+
+/// A batch with records of a transaction, or a control batch.
+struct TransactionalBatch {
+    header: BatchHeader,
+    /// The outcome of the transaction, if the batch is its marker.
+    marker: Option<EndTxn>,
+}
+
+/// Reads the transactional batches from `offset` on. Returns `None` at the log end, or if no batch
+/// is intact. Blocks.
+fn read_chunk(log: &Log, offset: i64) -> Result<Option<Chunk>, ReadError> {
+    let read = log.read(&ReadOptions::new(offset, READ_BYTES, ReadBound::LogEnd))?;
+    let Some(slice) = &read.slice else {
+        return Ok(None);
+    };
+
     let mut headers = headers_of(slice);
     let mut batches = Vec::new();
     let mut next_offset = None;
@@ -250,16 +276,25 @@ fn transactional_batches(slice: &FileSlice) -> Option<(Vec<TransactionalBatch>, 
                 let Some(Ok((_, bytes))) = batch.next_complete() else {
                     break;
                 };
-                let marker = control::end_txn_of(&header, bytes).ok().flatten();
-                batches.push((header, marker.map(|(outcome, _)| outcome)));
+                let end_txn = control::end_txn_of(&header, bytes).ok().flatten();
+                let marker = end_txn.map(|(outcome, _)| outcome);
+                batches.push(TransactionalBatch { header, marker });
             }
-            AnyBatch::Current(header) if header.is_transactional() => batches.push((header, None)),
+            AnyBatch::Current(header) if header.is_transactional() => {
+                batches.push(TransactionalBatch {
+                    header,
+                    marker: None,
+                });
+            }
             _ => {}
         }
         next_offset = Some(positioned.batch.next_offset());
     }
 
-    Some((batches, next_offset?))
+    Ok(next_offset.map(|end| Chunk {
+        offsets: offset..end,
+        batches,
+    }))
 }
 
 /// An entry of a transaction index.
@@ -269,16 +304,14 @@ struct IndexEntry {
     txn: AbortedTxn,
 }
 
-/// Compares the batches at `offsets`, which are in one segment, with the entries that a fetch would
-/// find for them, and adds them to `transactions`. Returns the base offsets of the segments whose
-/// index is wrong.
-fn check_indexes(
+/// Adds the batches of `chunk` to `transactions`, and compares them with the entries that a fetch
+/// would find for them. Returns the base offsets of the segments whose index is wrong.
+fn find_wrong_indexes(
     log: &Log,
-    offsets: Range<i64>,
-    batches: &[TransactionalBatch],
+    chunk: &Chunk,
     transactions: &mut Transactions,
 ) -> Result<Vec<i64>, StorageError> {
-    let Some((first, _)) = batches.first() else {
+    let Some(TransactionalBatch { header: first, .. }) = chunk.batches.first() else {
         return Ok(Vec::new());
     };
 
@@ -294,12 +327,12 @@ fn check_indexes(
         let base = segment.base_offset();
         let mut aborted = Vec::new();
         let collected = segment.txn_index().collect(
-            offsets.start,
-            offsets.end,
+            chunk.offsets.start,
+            chunk.offsets.end,
             &mut aborted,
             Blocking::Allowed,
         );
-        let is_last = match collected {
+        let ends_search = match collected {
             Err(StorageError::Corrupt { .. }) => return Ok(vec![base]),
             collected => collected?,
         };
@@ -308,35 +341,28 @@ fn check_indexes(
             segment_base: base,
             txn,
         }));
-        if is_last {
+        if ends_search {
             break;
         }
     }
 
     let base = segments.first().map_or(0, |segment| segment.base_offset());
-    Ok(match_entries(
-        entries,
-        batches,
-        base,
-        offsets.end,
-        transactions,
-    ))
+    Ok(match_entries(entries, chunk, base, transactions))
 }
 
-/// Pairs the abort markers among `batches` with `entries`; both are in the order of their offsets.
-/// The batches are in the segment at `segment_base`, and end before `end_offset`. Returns the base
-/// offsets of the segments whose index is wrong.
+/// Pairs the abort markers of `chunk` with `entries`; both are in the order of their offsets. The
+/// chunk is in the segment at `segment_base`. Returns the base offsets of the segments whose index
+/// is wrong.
 fn match_entries(
     entries: Vec<IndexEntry>,
-    batches: &[TransactionalBatch],
+    chunk: &Chunk,
     segment_base: i64,
-    end_offset: i64,
     transactions: &mut Transactions,
 ) -> Vec<i64> {
     let mut entries = entries.into_iter().peekable();
     let mut wrong = Vec::new();
 
-    for (header, marker) in batches {
+    for TransactionalBatch { header, marker } in &chunk.batches {
         let entry = entries.next_if(|entry| is_entry_for(&entry.txn, header, *marker));
         let txn = entry.map(|entry| entry.txn);
         let is_valid = transactions.add_batch(header, *marker, txn, segment_base);
@@ -348,7 +374,7 @@ fn match_entries(
     // An entry without a marker among the batches is valid only if its marker comes later in the
     // log, and its transaction starts after the producer's previous marker.
     for entry in entries {
-        let lacks_marker = entry.txn.last_offset < end_offset;
+        let lacks_marker = entry.txn.last_offset < chunk.offsets.end;
         if lacks_marker || !transactions.follows_last_marker(&entry.txn) {
             wrong.push(entry.segment_base);
         }
@@ -356,6 +382,8 @@ fn match_entries(
 
     // An earlier entry is wrong, too, if its last stable offset is so high that a fetch would end
     // its search there and miss one of these entries.
-    wrong.extend(transactions.hiding_segment.take());
+    if let Some(base) = transactions.take_hiding_segment() {
+        wrong.push(base);
+    }
     wrong
 }

@@ -149,10 +149,11 @@ impl<'a> Indexes<'a> {
             let is_legacy = matches!(positioned.batch, AnyBatch::Legacy(_));
 
             let points_to_batch = position == positioned.position;
-            let follows_previous =
+            let follows_previous_entry =
                 self.indexed_offset < first_offset && self.indexed_offset < offset;
-            let precedes_batch = offset < first_offset && !is_legacy;
-            self.offsets.is_wrong |= !points_to_batch || !follows_previous || precedes_batch;
+            let reaches_batch = offset >= first_offset || is_legacy;
+            let is_valid = points_to_batch && follows_previous_entry && reaches_batch;
+            self.offsets.is_wrong |= !is_valid;
 
             self.indexed_offset = offset;
             self.offsets.advance()?;
@@ -210,10 +211,11 @@ impl<'a> Indexes<'a> {
         let is_stray_abort =
             |bytes| AbortedTxn::decode(&bytes).map_or(true, |txn| is_stray(txn.last_offset));
 
-        // An entry may name the offset of a later batch than the one at its position, so only now
-        // is it clear whether the last checked entry has such a batch.
+        // `check_offset_entry` permits an entry to name the offset of a later batch. For the last
+        // entry, that batch must still be within the segment.
+        let last_entry_exceeds_segment = self.indexed_offset >= end_offset;
         let offsets_are_wrong = self.offsets.is_wrong
-            || self.indexed_offset >= end_offset
+            || last_entry_exceeds_segment
             || self
                 .next_offset_entry()
                 .is_some_and(|(offset, _)| is_stray(offset));
@@ -290,7 +292,7 @@ pub(super) struct Transactions {
     highest_stable: Option<StableOffset>,
     /// Base offset of a segment with an entry whose last stable offset is too high, so that it
     /// hides a later entry from fetches. See the example at `detect_hiding_entry`.
-    pub hiding_segment: Option<i64>,
+    hiding_segment: Option<i64>,
 }
 
 /// The last stable offset of an index entry. Ordered by that offset.
@@ -315,8 +317,14 @@ impl Transactions {
             .is_none_or(|marker| entry.first_offset > *marker)
     }
 
-    /// Adds a batch. Returns false if it is an abort marker whose `entry` is missing or has a wrong
-    /// first offset.
+    /// Returns the base offset of an earlier segment whose index the batches since the previous
+    /// call have shown to be wrong; see `detect_hiding_entry`.
+    pub fn take_hiding_segment(&mut self) -> Option<i64> {
+        self.hiding_segment.take()
+    }
+
+    /// Adds a batch: records open a transaction, and a marker ends it. Returns whether `entry`, the
+    /// index entry for this batch, is present where it is required and has a valid first offset.
     pub fn add_batch(
         &mut self,
         header: &BatchHeader,
@@ -334,7 +342,8 @@ impl Transactions {
 
         let Some(entry) = entry else {
             // An abort marker needs no entry if none of its records remain.
-            return marker != Some(EndTxn::Abort) || first_record.is_none();
+            let needs_entry = marker == Some(EndTxn::Abort) && first_record.is_some();
+            return !needs_entry;
         };
 
         if let Some(first_record) = first_record {

@@ -29,11 +29,18 @@ pub(super) struct LogScrub {
 
     /// The open transactions, which are needed to verify the transaction index of later segments.
     transactions: Transactions,
-    /// The segment up to which `transactions` is complete.
-    previous: Option<SegmentExtent>,
-    /// Starts of the first and the last offset gap. The repair gets them at the end, so that it
-    /// searches the log only once.
-    gaps: Option<(i64, i64)>,
+    /// The previous segment, if `transactions` is reliable up to its end.
+    transactions_valid_after: Option<SegmentExtent>,
+    /// The offset gaps so far. The repair gets them at the end, so that it searches the log only
+    /// once.
+    gaps: Option<GapStarts>,
+}
+
+/// The offsets at which the first and the last offset gap of a log start.
+#[derive(Clone, Copy)]
+struct GapStarts {
+    first: i64,
+    last: i64,
 }
 
 /// What has happened to a segment since its extent was taken.
@@ -66,7 +73,7 @@ impl LogScrub {
             end_offset: log.log_end_offset(),
             log,
             transactions: Transactions::default(),
-            previous: None,
+            transactions_valid_after: None,
             gaps: None,
         }
     }
@@ -107,49 +114,80 @@ impl LogScrub {
         self.prepare_transactions();
         let verified = self.verify(&extent, throttle);
 
-        let state = SegmentState::of(&self.log, &extent);
-        let mut by_kind = match state {
-            SegmentState::Deleted => segment::Findings::new(),
-            SegmentState::Unchanged | SegmentState::Changed => verified?,
+        let findings = match SegmentState::of(&self.log, &extent) {
+            SegmentState::Unchanged => self.report_to_repair(&extent, verified?),
+            SegmentState::Deleted => Vec::new(),
+            SegmentState::Changed => {
+                // The change may have caused the findings, so the next call repeats the segment.
+                let must_repeat = !verified?.is_empty();
+                if must_repeat {
+                    return Ok(Vec::new());
+                }
+                Vec::new()
+            }
         };
-        // The change may have caused the findings, so the next call repeats the segment.
-        if state == SegmentState::Changed && !by_kind.is_empty() {
-            return Ok(Vec::new());
-        }
 
         // Advance by at least one offset, so that the scrub ends even if the extent is empty.
         self.next_offset = extent.offsets.end.max(self.next_offset + 1);
 
+        self.record_gap(&findings);
+        let is_complete = self.next_offset().is_none();
+        if is_complete {
+            self.report_gaps();
+        }
+        Ok(findings)
+    }
+
+    /// Passes the findings of an unchanged segment to the repair. Returns them in the form in which
+    /// the operator sees them. Blocks.
+    fn report_to_repair(
+        &mut self,
+        extent: &SegmentExtent,
+        mut by_kind: segment::Findings,
+    ) -> Vec<Finding> {
         remove_false_epoch_finding(&self.log, &mut by_kind);
         let mut findings: Vec<Finding> = by_kind
             .into_iter()
             .map(|(kind, offsets)| self.finding(kind, offsets))
             .collect();
-
-        let hiding_segment = self.transactions.hiding_segment.take();
-        if state == SegmentState::Unchanged {
-            if let Some(base) = hiding_segment {
-                self.add_hiding_segment(base, &mut findings);
-            }
-            // A segment with findings may lack records or markers, so its open transactions are
-            // unreliable. Without `previous`, the next call discards them.
-            if findings.is_empty() {
-                self.previous = Some(extent.clone());
-            }
+        if let Some(base) = self.transactions.take_hiding_segment() {
+            self.add_hiding_segment(base, &mut findings);
         }
 
-        request_repair(&self.log, &extent, &mut findings);
-        self.report_gaps(&findings);
-        Ok(findings)
+        // Only a segment without findings is known to have all its records and markers.
+        let Some(first_finding) = findings.first() else {
+            self.transactions_valid_after = Some(extent.clone());
+            return findings;
+        };
+
+        let base = extent.offsets.start;
+        rescan_if_needed(&self.log, base, &findings);
+
+        // The log reports its damaged ranges to the repair itself, so no request is needed. A
+        // single finding for these ranges replaces all others.
+        if let Some(offsets) = damaged_offsets(&self.log, base) {
+            let kind = match first_finding.kind {
+                FindingKind::ReadError => FindingKind::ReadError,
+                _ => FindingKind::DamagedBatch,
+            };
+            return vec![self.finding(kind, offsets)];
+        }
+
+        for finding in &findings {
+            request_repair(&self.log, base, finding);
+        }
+        findings
     }
 
-    /// Keeps the open transactions of the previous segment only if it is unchanged.
+    /// Keeps the open transactions of the previous segment only if it had no findings and is
+    /// unchanged.
     ///
     /// Compaction removes the records of an aborted transaction, and later its index entry. If the
     /// scrub still remembered the records, it would report that entry as missing.
     fn prepare_transactions(&mut self) {
-        let previous = self.previous.take();
-        if !previous.is_some_and(|previous| is_unchanged(&self.log, &previous)) {
+        let previous = self.transactions_valid_after.take();
+        let are_valid = previous.is_some_and(|previous| is_unchanged(&self.log, &previous));
+        if !are_valid {
             self.transactions = Transactions::default();
         }
         self.transactions.log_start_offset = self.log.local_start_offset();
@@ -196,22 +234,23 @@ impl LogScrub {
         }
     }
 
-    /// Notes the offset gap among the findings of a segment. After the last segment, passes the
-    /// first and the last gap of the log to the repair.
-    fn report_gaps(&mut self, findings: &[Finding]) {
-        let gap = findings
-            .iter()
-            .find(|finding| finding.kind == FindingKind::OffsetGap);
-        if let Some(gap) = gap {
-            let first = self.gaps.map_or(gap.offsets.start, |(first, _)| first);
-            self.gaps = Some((first, gap.offsets.start));
-        }
+    /// Remembers the offset gap among the findings of a segment, if there is one.
+    fn record_gap(&mut self, findings: &[Finding]) {
+        let is_gap = |finding: &&Finding| finding.kind == FindingKind::OffsetGap;
+        let Some(gap) = findings.iter().find(is_gap) else {
+            return;
+        };
 
-        if self.next_offset().is_none()
-            && let Some((first, last)) = self.gaps.take()
-        {
-            self.log.suspect_offset_gap(first);
-            self.log.suspect_offset_gap(last);
+        let last = gap.offsets.start;
+        let first = self.gaps.map_or(last, |gaps| gaps.first);
+        self.gaps = Some(GapStarts { first, last });
+    }
+
+    /// Passes the first and the last gap of the log to the repair.
+    fn report_gaps(&mut self) {
+        if let Some(gaps) = self.gaps.take() {
+            self.log.suspect_offset_gap(gaps.first);
+            self.log.suspect_offset_gap(gaps.last);
         }
     }
 }
@@ -243,54 +282,55 @@ fn remove_false_epoch_finding(log: &Log, findings: &mut segment::Findings) {
     }
 }
 
-/// Passes the findings of a segment to the repair, except for offset gaps, which `report_gaps`
-/// handles. If the log's own scan finds damaged ranges, a single finding for them replaces all
-/// others.
-fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>) {
-    let base = extent.offsets.start;
-
-    // An index may be the only evidence of lost batches, so the log must scan the segment before
-    // that index is rebuilt.
-    let needs_scan = findings
+/// Makes the log scan the segment at `base` for damaged ranges, unless all findings are offset
+/// gaps. Blocks.
+///
+/// An index may be the only evidence of lost batches, so the scan must precede its rebuild.
+fn rescan_if_needed(log: &Log, base: i64, findings: &[Finding]) {
+    let has_only_gaps = findings
         .iter()
-        .any(|finding| finding.kind != FindingKind::OffsetGap);
-    if needs_scan && let Err(error) = log.rescan(base) {
+        .all(|finding| finding.kind == FindingKind::OffsetGap);
+    if has_only_gaps {
+        return;
+    }
+
+    if let Err(error) = log.rescan(base) {
         tracing::warn!(
             partition = %log.topic_partition(),
             %error,
             "failed to scan a segment for damaged ranges"
         );
     }
+}
 
-    // The log has already reported the damaged ranges from its scan to the repair. Replace the
-    // findings with a single one that spans these ranges.
+/// Returns the offsets from the first to the last damaged range of the segment at `base`.
+fn damaged_offsets(log: &Log, base: i64) -> Option<Range<i64>> {
     let damaged_ranges = log.damaged_ranges();
-    let mut damaged = damaged_ranges
+    let mut in_segment = damaged_ranges
         .iter()
         .filter(|range| range.segment_base == base);
-    if let Some(first) = damaged.next()
-        && let Some(finding) = findings.first_mut()
-    {
-        let last = damaged.next_back().unwrap_or(first);
-        finding.offsets = first.first_offset..last.next_offset;
-        if finding.kind != FindingKind::ReadError {
-            finding.kind = FindingKind::DamagedBatch;
-        }
-        findings.truncate(1);
-        return;
-    }
 
-    for finding in findings {
-        match finding.kind {
-            FindingKind::OffsetGap => {}
-            // The checksum does not cover the leader epoch, so take these batches from another
-            // replica.
-            FindingKind::LeaderEpoch => log.request_rewrite(finding.offsets.clone()),
-            FindingKind::TransactionIndex => log.reject_txn_index(finding.offsets.start),
-            // The empty range rewrites the segment and its indexes from the local batches. This
-            // also repairs damage on the disk: the scan has found none, so the page cache still has
-            // the intact batches.
-            _ => log.request_rewrite(base..base),
+    let first = in_segment.next()?;
+    let last = in_segment.next_back().unwrap_or(first);
+    Some(first.first_offset..last.next_offset)
+}
+
+/// Requests the repair of a finding in the segment at `base`, which has no damaged range.
+fn request_repair(log: &Log, base: i64, finding: &Finding) {
+    match finding.kind {
+        // `report_gaps` handles these after the last segment.
+        FindingKind::OffsetGap => {}
+        // The checksum does not cover the leader epoch, so take these batches from another replica.
+        FindingKind::LeaderEpoch => log.request_rewrite(finding.offsets.clone()),
+        FindingKind::TransactionIndex => log.reject_txn_index(finding.offsets.start),
+        // Rewrite the segment and its indexes from the local batches. This also repairs damage on
+        // the disk: the log's scan has found none, so the page cache still has the intact batches.
+        FindingKind::DamagedBatch
+        | FindingKind::ReadError
+        | FindingKind::OffsetIndex
+        | FindingKind::TimeIndex => {
+            let no_offsets_to_fetch = base..base;
+            log.request_rewrite(no_offsets_to_fetch);
         }
     }
 }

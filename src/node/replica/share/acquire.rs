@@ -16,6 +16,10 @@
 //!   the last delivered one. The records between them are *in flight*, and `record_locks_max`
 //!   limits their number.
 //! - A record is *suspect* once it has used half of its delivery attempts, and at least two.
+//!
+//! `Records::acquire` divides the offsets that were read into *pieces*, and acquires them in order
+//! until the member has enough records. A piece is either an acquired batch, whose available runs
+//! are delivered again (`reacquire`), or a range that becomes new acquired batches (`acquire_new`).
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -76,7 +80,7 @@ impl Records {
 
         // The first batch may begin with records that are already finished.
         let first = first_batch.first.max(self.start);
-        let (last, records_max) = self.limits(request, settings, from, last_batch.last);
+        let Limits { last, records_max } = self.limits(request, settings, from, last_batch.last);
         if records_max <= 0 {
             return Vec::new();
         }
@@ -93,7 +97,8 @@ impl Records {
             acquired: Vec::new(),
         };
         for piece in pieces {
-            if acquisition.remaining <= 0 || acquisition.acquire_piece(piece).is_break() {
+            let flow = acquisition.acquire_piece(piece);
+            if flow.is_break() || acquisition.remaining <= 0 {
                 break;
             }
         }
@@ -102,24 +107,29 @@ impl Records {
         self.archive_aborted(acquired, batches)
     }
 
-    /// Returns the last offset that may be acquired, and the maximum number of records.
+    /// Returns the limits for a read of the offsets from `from` to `last_read`.
     fn limits(
         &self,
         request: &AcquireRequest,
         settings: &ShareSettings,
         from: i64,
-        last: i64,
-    ) -> (i64, i64) {
+        last_read: i64,
+    ) -> Limits {
         let locks_remaining = settings.record_locks_max - self.in_flight();
         if locks_remaining > 0 {
-            return (last, request.records_max.min(locks_remaining));
+            return Limits {
+                last: last_read,
+                records_max: request.records_max.min(locks_remaining),
+            };
         }
 
-        // The limit of record locks is reached. Records before `next` can be acquired again,
-        // because they already count towards it. So both the offsets and their number end at
-        // `next`.
-        let last_delivered = last.min(self.next - 1);
-        (last_delivered, request.records_max.min(self.next - from))
+        // The limit of record locks is reached. Only the records before `next` can be acquired,
+        // because they already count towards it.
+        let delivered_count = self.next - from;
+        Limits {
+            last: last_read.min(self.next - 1),
+            records_max: request.records_max.min(delivered_count),
+        }
     }
 
     /// Marks the offsets from `first` up to but not including `end` as absent, because compaction
@@ -170,8 +180,11 @@ impl Records {
             }
 
             // Several runs may belong to the same batch.
-            let (first, last) = run.batch;
-            let delivered = Piece::Delivered { first, last };
+            let (batch_first, batch_last) = run.batch;
+            let delivered = Piece::Delivered {
+                first: batch_first,
+                last: batch_last,
+            };
             if pieces.last() != Some(&delivered) {
                 pieces.push(delivered);
             }
@@ -224,6 +237,13 @@ impl Records {
         self.advance();
         remaining
     }
+}
+
+/// Bounds of one acquisition.
+struct Limits {
+    /// The last offset that may be acquired.
+    last: i64,
+    records_max: i64,
 }
 
 /// Part of the offset range that was read.
@@ -307,46 +327,48 @@ impl Acquisition<'_> {
     /// Acquires records that have no state yet, up to the end of the log batch in which the
     /// member's limit is reached.
     fn acquire_new(&mut self, first: i64, last: i64) {
-        // `last_needed` is the offset at which the member has enough records. The acquired batch
-        // extends to the end of that log batch, but not beyond the given offsets.
+        // The member has enough records at `last_needed`. The new acquired batches extend to the
+        // end of that log batch, but not beyond the given offsets.
         let last_needed = last.min(first + self.remaining - 1);
-        let last = end_of_batch(self.batches, last_needed).min(last);
+        let last_in_batch = end_of_batch(self.batches, last_needed).min(last);
 
-        // With a strict limit, the member acquires only the start of the batch.
-        if self.request.counts_records {
-            self.acquire_new_batch((first, last), last_needed);
+        let has_strict_limit = self.request.counts_records;
+        if has_strict_limit {
+            self.create_acquired_batch(first, last_in_batch, last_needed);
             self.remaining -= last_needed - first + 1;
-            return;
+        } else {
+            self.acquire_whole_batches(first, last_in_batch);
+            self.remaining -= last_in_batch - first + 1;
         }
-
-        self.acquire_whole_batches(first, last);
-        self.remaining -= last - first + 1;
     }
 
     /// Acquires all offsets from `first` to `last`. A new acquired batch starts at the first
     /// boundary of the log's batches after every `batch_size` offsets.
     fn acquire_whole_batches(&mut self, first: i64, last: i64) {
         let batch_size = self.request.batch_size.max(1);
-        let mut begin = first;
-        if last - first >= batch_size {
-            let started = self.batches.partition_point(|batch| batch.first <= first);
-            let following = self.batches.iter().skip(started);
-            for batch in following.take_while(|batch| batch.first <= last) {
-                if batch.first - begin >= batch_size {
-                    let end = batch.first - 1;
-                    self.acquire_new_batch((begin, end), end);
-                    begin = batch.first;
-                }
+        let log_batches = self.batches;
+        let second_index = log_batches.partition_point(|batch| batch.first <= first);
+
+        let mut acquired_first = first;
+        for log_batch in &log_batches[second_index..] {
+            if log_batch.first > last {
+                break;
+            }
+            if log_batch.first - acquired_first >= batch_size {
+                self.acquire_as_one_batch(acquired_first, log_batch.first - 1);
+                acquired_first = log_batch.first;
             }
         }
-
-        self.acquire_new_batch((begin, last), last);
+        self.acquire_as_one_batch(acquired_first, last);
     }
 
-    /// Creates an acquired batch with the first and last offset in `batch`. The member acquires its
-    /// records up to `last_taken`; the rest remains available.
-    fn acquire_new_batch(&mut self, batch: (i64, i64), last_taken: i64) {
-        let (first, last) = batch;
+    fn acquire_as_one_batch(&mut self, first: i64, last: i64) {
+        self.create_acquired_batch(first, last, last);
+    }
+
+    /// Creates an acquired batch from `first` to `last`. The member acquires its records up to
+    /// `last_taken`; the rest remains available.
+    fn create_acquired_batch(&mut self, first: i64, last: i64, last_taken: i64) {
         debug_assert!(
             (first..=last).contains(&last_taken),
             "a member must acquire at least one record, and none beyond the batch"
@@ -358,7 +380,7 @@ impl Acquisition<'_> {
 
         let taken = OffsetRange {
             last: last_taken,
-            batch,
+            batch: (first, last),
             state: self.acquired_state(),
             delivery_count: 1,
             acknowledgement: None,
@@ -434,47 +456,55 @@ impl Acquisition<'_> {
     /// number.
     fn acquire_runs(&mut self, runs: &[AvailableRun], batch_len: i64) -> i64 {
         let settings = self.settings;
-        let batch_index = self.acquired.len();
-        let first_suspect = runs.iter().position(|run| run.is_suspect(settings));
+        let first_entry = self.acquired.len();
+        let suspect_index = runs.iter().position(|run| run.is_suspect(settings));
+        let (before_suspect, from_suspect) = runs.split_at(suspect_index.unwrap_or(runs.len()));
 
         // Without a strict limit, the member gets all available records of the batch.
-        let mut limit = if self.request.counts_records {
+        let has_strict_limit = self.request.counts_records;
+        let member_limit = if has_strict_limit {
             self.remaining
         } else {
             i64::MAX
         };
+
         let mut taken = 0;
-
-        for (index, run) in runs.iter().enumerate() {
-            if first_suspect == Some(index) {
-                limit = limit.min(run.suspect_limit(batch_len, settings));
+        for run in before_suspect {
+            if taken >= member_limit {
+                return taken;
             }
-            if taken >= limit {
-                break;
-            }
-
-            if run.is_delivered_alone(settings) {
-                if taken == 0 {
-                    taken = self.acquire_from_run(run, 1, batch_index);
-                }
-                break;
-            }
-            taken += self.acquire_from_run(run, limit - taken, batch_index);
+            taken += self.acquire_from_run(run, member_limit - taken, first_entry);
         }
 
+        // The first suspect run lowers the limit for the rest of the batch.
+        let Some(first_suspect) = from_suspect.first() else {
+            return taken;
+        };
+        let limit = member_limit.min(first_suspect.suspect_limit(batch_len, settings));
+
+        for run in from_suspect {
+            let is_delivered_alone = run.is_delivered_alone(settings);
+            if taken >= limit || (is_delivered_alone && taken > 0) {
+                break;
+            }
+            if is_delivered_alone {
+                return self.acquire_from_run(run, 1, first_entry);
+            }
+            taken += self.acquire_from_run(run, limit - taken, first_entry);
+        }
         taken
     }
 
     /// Acquires up to `count_max` records from the start of a run, and adds them to the response.
     /// Returns their number.
     ///
-    /// The entries of `self.acquired` from `batch_index` on belong to the current batch. Only such
+    /// The entries of `self.acquired` from `first_entry` on belong to the current batch. Only such
     /// an entry is extended, so that no range in the response spans two batches.
     fn acquire_from_run(
         &mut self,
         available: &AvailableRun,
         count_max: i64,
-        batch_index: usize,
+        first_entry: usize,
     ) -> i64 {
         let first = available.first;
         let last = available.last.min(first.saturating_add(count_max - 1));
@@ -491,7 +521,7 @@ impl Acquisition<'_> {
             run.delivery_count = delivery_count;
         });
 
-        if let Some(previous) = self.acquired[batch_index..].last_mut()
+        if let Some(previous) = self.acquired[first_entry..].last_mut()
             && previous.last_offset + 1 == first
             && previous.delivery_count == delivery_count
         {

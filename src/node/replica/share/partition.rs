@@ -1,9 +1,15 @@
 //! Share partition: one partition for one share group, on the partition's leader. It connects the
 //! state machine of [`super::records`] to a log, a clock, a coordinator and a dead-letter queue.
 //!
-//! A share partition exists for at most one leader epoch. It ends earlier if the coordinator
-//! reports that the state was changed elsewhere, or after a panic. Later requests create a new one
-//! ([`super::partitions`]).
+//! A share partition is first `Loading`, then `Active`, and finally `Ended`. Later requests then
+//! create a new one ([`super::partitions`]). It ends when:
+//!
+//! - its state cannot be loaded (`load_state`);
+//! - its leader epoch ends, or one of its tasks panics (`retire`);
+//! - the coordinator reports that the state was changed elsewhere (`end_write`);
+//! - the group has no members left on this node (`leave`). With pending writes, it is *abandoned*
+//!   first, and ends after the last of them (`end_write`) or when the dead-letter queue takes too
+//!   long (`end_if_queue_is_slow`).
 //!
 //! A *write* persists changes of the delivery state in the share coordinator. Writes are numbered,
 //! and one is in flight at a time. A request that has made a change waits for the write with the
@@ -81,7 +87,8 @@ struct Active {
     settings: ShareSettings,
     /// Requests that wait until their changes are persisted.
     write_waiters: Vec<WriteWaiter>,
-    /// Time at which the expiry task checks the locks, if one is running.
+    /// Time at which the expiry task checks the locks, if one is running. A task that was scheduled
+    /// for another time has been replaced, and ends when it wakes up.
     next_expiry_check_ms: Option<i64>,
     /// The group has no members left on this node. The share partition ends after the last write.
     is_abandoned: bool,
@@ -178,8 +185,8 @@ impl SharePartition {
         }
     }
 
-    /// Returns the offset from which to read for the next fetch, or `None` if no records can be
-    /// acquired now.
+    /// Prepares a fetch: applies its settings and the current log start offset. Returns the offset
+    /// from which to read, or `None` if no records can be acquired now.
     pub fn next_read_offset(&self, settings: &ShareSettings) -> Result<Option<i64>, ErrorCode> {
         let log_start = self.led_partition()?.log().log_start_offset();
 
@@ -219,7 +226,7 @@ impl SharePartition {
         acquired
     }
 
-    /// Applies a member's acknowledgements. Returns when they are persisted.
+    /// Applies a member's acknowledgements. The future resolves when they are persisted.
     pub fn acknowledge(
         self: &Arc<Self>,
         member: &str,
@@ -266,7 +273,8 @@ impl SharePartition {
         Ok(Some(self.request_write(active, number)))
     }
 
-    /// Releases the records of a member that has left. Returns when other members can acquire them.
+    /// Releases the records of a member that has left. The future resolves when other members can
+    /// acquire them.
     pub fn release(self: &Arc<Self>, member: &str) -> impl Future<Output = ()> + Send + use<> {
         let written = match &mut *self.lock_state() {
             State::Active(active) => {
@@ -436,10 +444,10 @@ impl SharePartition {
             return;
         };
 
-        if active
+        let is_watched = active
             .next_expiry_check_ms
-            .is_none_or(|check_ms| next_ms < check_ms)
-        {
+            .is_some_and(|check_ms| check_ms <= next_ms);
+        if !is_watched {
             active.next_expiry_check_ms = Some(next_ms);
             self.spawn(Arc::clone(self).expire_locks(next_ms));
         }
@@ -470,7 +478,8 @@ impl SharePartition {
         let State::Active(active) = &mut *state else {
             return None;
         };
-        if active.next_expiry_check_ms != Some(check_ms) {
+        let is_replaced = active.next_expiry_check_ms != Some(check_ms);
+        if is_replaced {
             return None;
         }
 

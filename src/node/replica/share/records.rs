@@ -16,8 +16,10 @@
 //! - An acknowledgement takes effect when its write succeeds. Until then the member keeps the
 //!   record, and no other member can acquire it.
 //! - An expired lock, or the end of a write to the dead-letter queue, takes effect at once. The run
-//!   is marked `is_unsaved` until a write takes it. An expiry that leads to `Archiving` sets
-//!   `acknowledgement` instead, so that the record goes to the queue only after that write.
+//!   is marked `is_unsaved` until a write takes it.
+//!
+//! An expiry that leads to `Archiving` is stored like an acknowledgement, because the record must
+//! not go to the dead-letter queue before the write has completed.
 //!
 //! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and
 //! archiving with a dead-letter queue in [`super::dead_letters`].
@@ -379,19 +381,24 @@ pub(super) fn discarded_state(cause: Cause, settings: &ShareSettings) -> Outcome
 /// Returns the state and the delivery count of a range if they must be written to the coordinator.
 fn unwritten_change(run: &OffsetRange, write: u64) -> Option<(Outcome, i16)> {
     let count = run.delivery_count;
-    match (&run.state, run.acknowledgement) {
-        (_, Some((number, outcome))) if number == write => Some((outcome, count)),
-        _ if !run.is_unsaved => None,
-        (DeliveryState::Available, _) => Some((Outcome::Available, count)),
+    if let Some((number, outcome)) = run.acknowledgement
+        && number == write
+    {
+        return Some((outcome, count));
+    }
+    if !run.is_unsaved {
+        return None;
+    }
+
+    match run.state {
+        DeliveryState::Available => Some((Outcome::Available, count)),
+        DeliveryState::Archived => Some((Outcome::Archived, count)),
         // The lock expired, and a member acquired the record again before the expiry was written.
         // Acquisitions are not persisted, so write the state from before the new one.
-        (DeliveryState::Acquired { .. }, _) => Some((Outcome::Available, count - 1)),
-        (DeliveryState::Archived, _) => Some((Outcome::Archived, count)),
-        // `Acknowledged` and `Archiving` are written as pending acknowledgements, in the first arm.
-        // `Absent` is never written.
-        (DeliveryState::Acknowledged | DeliveryState::Archiving(_) | DeliveryState::Absent, _) => {
-            None
-        }
+        DeliveryState::Acquired { .. } => Some((Outcome::Available, count - 1)),
+        // `Acknowledged` and `Archiving` are written as pending acknowledgements. `Absent` is never
+        // written.
+        DeliveryState::Acknowledged | DeliveryState::Archiving(_) | DeliveryState::Absent => None,
     }
 }
 

@@ -100,9 +100,17 @@ impl<T> SubmittedJob<T> {
     }
 }
 
+/// A task that has woken another task during its work in a log directory.
+#[derive(Clone, Copy)]
+struct WakingTask {
+    id: task::Id,
+    dir_number: usize,
+}
+
 thread_local! {
-    /// The running task and the number of its log directory, if the task has woken other tasks.
-    static WOKEN: Cell<Option<(task::Id, usize)>> = const { Cell::new(None) };
+    /// Set if the LIFO slot of this thread may hold a woken task. [`DirIo::record_woken`] sets the
+    /// value, and [`DirIo::release_woken`] takes it before the next inline write.
+    static WAKING_TASK: Cell<Option<WakingTask>> = const { Cell::new(None) };
 }
 
 impl DirIo {
@@ -157,8 +165,10 @@ impl DirIo {
         jobs: &QueuedJobs,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Queued<T> {
-        let (number, work) = jobs.add(self.number_of(dir), work);
-        self.queues[number].queue.push(work)
+        // After a move to another directory, the partition keeps its previous queue until its jobs
+        // there are finished. So `jobs` selects the queue.
+        let (queue_number, job) = jobs.add(self.number_of(dir), work);
+        self.queues[queue_number].queue.push(job)
     }
 
     /// Like [`Self::queue`], for work without a result.
@@ -168,8 +178,8 @@ impl DirIo {
         jobs: &QueuedJobs,
         work: impl FnOnce() + Send + 'static,
     ) {
-        let (number, work) = jobs.add(self.number_of(dir), work);
-        self.queues[number].queue.push_detached(work);
+        let (queue_number, job) = jobs.add(self.number_of(dir), work);
+        self.queues[queue_number].queue.push_detached(job);
     }
 
     /// Runs a lookup that may wait for the disk or decompress a batch on a blocking thread, at most
@@ -199,8 +209,12 @@ impl DirIo {
 
         // Forget the writes that have ended, and keep the start times of the others.
         let mut seen = dir_queue.seen_writes.lock();
-        let with_start = |write| (write, seen.get(&write).copied().unwrap_or(now));
-        *seen = self.watch.writes(number).map(with_start).collect();
+        let mut running = HashMap::new();
+        for write in self.watch.writes(number) {
+            let first_seen = seen.get(&write).copied().unwrap_or(now);
+            running.insert(write, first_seen);
+        }
+        *seen = running;
 
         let has_timed_out = |start: &Instant| now.duration_since(*start) >= timeout;
         dir_queue.queue.is_stuck(timeout) || seen.values().any(has_timed_out)
@@ -209,8 +223,9 @@ impl DirIo {
     /// Remembers that the current task has woken other tasks while it worked in this directory.
     /// Used by `release_woken`.
     pub fn record_woken(&self, dir: Uuid) {
-        if let Some(task) = task::try_id() {
-            WOKEN.set(Some((task, self.number_of(dir))));
+        if let Some(id) = task::try_id() {
+            let dir_number = self.number_of(dir);
+            WAKING_TASK.set(Some(WakingTask { id, dir_number }));
         }
     }
 
@@ -218,22 +233,28 @@ impl DirIo {
     /// `None` if the work must be queued.
     fn enter(&self, number: usize, jobs: &QueuedJobs) -> Option<InlineWriteGuard<'_>> {
         let dir_queue = &self.queues[number];
-        if !jobs.is_empty()
-            || dir_queue.queue.is_stuck(self.queue_stuck_timeout)
-            || self.watch.is_stuck(number)
-        {
+        // An inline write must not overtake the queued jobs of its partition.
+        if !jobs.is_empty() {
             return None;
         }
 
+        let is_stuck =
+            dir_queue.queue.is_stuck(self.queue_stuck_timeout) || self.watch.is_stuck(number);
+        if is_stuck {
+            return None;
+        }
+
+        // The slot enforces the limit for all directories together.
+        let slot = self.watch.enter(number)?;
         let mut guard = InlineWriteGuard {
-            slot: self.watch.enter(number)?,
+            slot,
             writers: None,
         };
+
         if let Some(writers_max) = self.inline_writers_max {
-            // The guard decrements the counter, also if the limit is exceeded.
-            guard.writers = Some(&dir_queue.inline_writers);
-            let other_writers = dir_queue.inline_writers.fetch_add(1, Ordering::AcqRel);
+            let other_writers = guard.join_writers(&dir_queue.inline_writers);
             if other_writers >= writers_max {
+                // Dropping the guard frees the slot and decrements the counter.
                 return None;
             }
         }
@@ -246,10 +267,12 @@ impl DirIo {
     /// during work in a different directory, lets other threads run that task. Otherwise, a request
     /// for a healthy disk would wait for this write.
     fn release_woken(&self, number: usize) {
-        if let Some((task, woken_in)) = WOKEN.take()
-            && woken_in != number
-            && task::try_id() == Some(task)
-        {
+        let Some(waking_task) = WAKING_TASK.take() else {
+            return;
+        };
+
+        let is_other_dir = waking_task.dir_number != number;
+        if is_other_dir && task::try_id() == Some(waking_task.id) {
             release_lifo_slot();
         }
     }
@@ -269,6 +292,14 @@ struct InlineWriteGuard<'a> {
     /// The counter that this thread has incremented, if the directory has a limit.
     writers: Option<&'a AtomicUsize>,
     slot: watch::Slot<'a>,
+}
+
+impl<'a> InlineWriteGuard<'a> {
+    /// Counts this thread in `writers` until the guard is dropped. Returns the previous count.
+    fn join_writers(&mut self, writers: &'a AtomicUsize) -> usize {
+        self.writers = Some(writers);
+        writers.fetch_add(1, Ordering::AcqRel)
+    }
 }
 
 impl Drop for InlineWriteGuard<'_> {

@@ -470,8 +470,8 @@ fn accepted_from(
             broker_id: 1,
             is_in_sync,
         }],
-        consistent_end: i64::MIN,
-        high_watermark_min: i64::MIN,
+        consistent_end: None,
+        high_watermark_min: None,
         fetch: &mut fetch,
     };
 
