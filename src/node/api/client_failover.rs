@@ -17,10 +17,10 @@
 //!
 //! This node learns in two ways that a broker has ended:
 //!
-//! - The broker closes the connection over which this node replicates from it. Nodes that follow
-//!   none of its partitions do not notice this.
-//! - The metadata log shows the end of a controlled shutdown. All nodes see this, and record it in
-//!   `StoppedBrokers`.
+//! - A *disconnected* broker has closed the connection over which this node replicates from it.
+//!   Nodes that follow none of its partitions do not notice this.
+//! - A *stopped* broker has completed a controlled shutdown. All nodes see this in the metadata
+//!   log, and record it in `StoppedBrokers`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl StoppedBrokers {
 
 /// Returns the brokers that have closed their connection to this one within the last `limit_ms`,
 /// with the monotonic time.
-fn recently_ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
+fn recently_disconnected(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
     let mut brokers = ctx.node.replicas.disconnected_leaders();
     let now_ms = ctx.monotonic_ms();
     brokers.retain(|_, disconnected_ms| now_ms - *disconnected_ms < limit_ms);
@@ -81,7 +81,7 @@ fn recently_ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
 /// By default, librdkafka's producers allow the creation of the topics that they name, and its
 /// consumers do not. Admin clients allow it too, but name no topics. The connection does not
 /// identify a producer, because it may be a new one.
-pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64> {
+pub(super) fn ended_brokers_to_list(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64> {
     let names_topics = request
         .topics
         .as_ref()
@@ -91,7 +91,7 @@ pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64>
         return BTreeMap::new();
     }
 
-    let mut brokers = recently_ended(ctx, LISTED_MS);
+    let mut brokers = recently_disconnected(ctx, LISTED_MS);
     let stopped = ctx
         .node
         .stopped_brokers
@@ -100,33 +100,36 @@ pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64>
     brokers
 }
 
-/// Returns a future that waits until the partitions of brokers that have just exited have new
+/// Returns a future that waits until the partitions of recently disconnected brokers have new
 /// leaders; `None` if there are no such brokers. `is_relevant` selects the brokers that the
 /// response depends on.
-pub(super) fn fencing(
+pub(super) fn pending_failover(
     ctx: &Ctx,
     is_relevant: &dyn Fn(&Image, i32) -> bool,
 ) -> Option<impl Future<Output = ()> + Send + use<>> {
     let image = ctx.image();
-    let mut brokers = recently_ended(ctx, FENCING_MAX_MS);
+    let mut brokers = recently_disconnected(ctx, FENCING_MAX_MS);
     brokers.retain(|id, _| awaits_failover(&image, *id) && is_relevant(&image, *id));
 
-    // The wait ends at the latest `FENCING_MAX_MS` after the most recent end of a broker. That time
-    // may have passed since the list was made, which gives a limit of 0.
-    let last_ended_ms = brokers.values().max()?;
-    let remaining_ms = last_ended_ms + FENCING_MAX_MS - ctx.monotonic_ms();
-    let limit = Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0));
+    // The time limit counts from the most recent disconnection.
+    let last_disconnected_ms = brokers.values().max()?;
+    let deadline_ms = last_disconnected_ms + FENCING_MAX_MS;
+    let remaining_ms = u64::try_from(deadline_ms - ctx.monotonic_ms()).unwrap_or(0);
+    let limit = Duration::from_millis(remaining_ms);
 
     let published = ctx.node.controller.published();
     let failover = wait_for_failover(published, brokers.into_keys().collect());
-    Some(async move { drop(timeout(limit, failover).await) })
+    Some(async move {
+        // After a timeout, the response is sent with the old leaders.
+        let _ = timeout(limit, failover).await;
+    })
 }
 
 /// Waits for an image in which none of `brokers` [awaits a failover](awaits_failover).
 async fn wait_for_failover(mut published: watch::Receiver<Arc<Image>>, brokers: Vec<i32>) {
-    let are_fenced = |image: &Arc<Image>| !brokers.iter().any(|id| awaits_failover(image, *id));
+    let is_complete = |image: &Arc<Image>| !brokers.iter().any(|id| awaits_failover(image, *id));
     // An error means that the node stops.
-    let _ = published.wait_for(are_fenced).await;
+    let _ = published.wait_for(is_complete).await;
 }
 
 /// Returns whether the broker is unfenced and leads a partition with another in-sync replica.

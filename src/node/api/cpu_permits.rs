@@ -4,21 +4,21 @@
 //! delays them all. Long work therefore needs a *permit*, which limits how many such computations
 //! run at once. Each `Pool` has its own permits.
 //!
-//! A batch is validated on the reactor thread that received it. Most validations take microseconds,
-//! less than a handoff to another thread. If a batch decompresses to more than a limit, its
-//! validation continues on the same thread, and the runtime moves the other tasks to another thread
-//! first (`run_blocking`). Requests of a connection therefore stay in order, and nothing is
-//! decompressed twice. This is not background work: producers wait for it.
+//! There are three ways to run such work:
 //!
-//! If all permits for such work are in use, the request waits for one and the validation of the
-//! batch starts again. Requests with very many elements are handled in the same way.
+//! - `Ctx::run_with_permit` is for work that is known to be long, such as a request with very many
+//!   elements. It waits for a permit without occupying a thread, because many waiting clients could
+//!   otherwise exhaust the threads.
+//! - `CpuPermits::try_run_steps` is for the batches of Produce, which usually take less time than a
+//!   handoff to another thread. The work starts on the reactor thread. If it turns out to be long
+//!   and a permit is free, it continues on that thread, and the runtime moves the other tasks to
+//!   another one (`run_blocking`). If a long validation finds no free permit, it is abandoned, and
+//!   the caller repeats it with `Ctx::run_with_permit`.
+//! - `CpuPermits::build_response` is for responses that contain much of a coordinator's state. It
+//!   uses separate *response permits*, which are not mandatory: a request that has waited too long
+//!   continues without one.
 //!
-//! A waiting request does not occupy a thread. The number of threads is limited, and many clients
-//! together could exhaust them.
-//!
-//! *Response permits* are a separate limit, for building responses that contain much of a
-//! coordinator's state. Unlike the permits of a pool, they are not mandatory: a request that has
-//! waited too long continues without one.
+//! None of this is background work, which yields its core: clients wait for the results.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -47,9 +47,9 @@ const QUICK_BYTES: usize = 256 << 10;
 const QUICK_STEPS_MAX: Duration = Duration::from_millis(1);
 
 /// A request stops waiting for a response permit if none has been granted for this long.
-const PERMIT_WAIT: Duration = Duration::from_secs(1);
+const RESPONSE_WAIT_PERIOD: Duration = Duration::from_secs(1);
 /// Maximum number of such periods that a request waits.
-const PERMIT_WAITS_MAX: usize = 5;
+const RESPONSE_WAIT_PERIODS_MAX: usize = 5;
 
 /// Maximum memory of a task: the largest window of a zstd decoder.
 const TASK_BYTES_MAX: usize = 128 << 20;
@@ -89,8 +89,8 @@ pub struct CpuPermits {
     /// Permits for responses that contain much of a coordinator's state. They are separate, because
     /// such a request holds its permit while it waits for the coordinators.
     responses: Semaphore,
-    /// Number of these permits that have been granted.
-    responses_started: AtomicU64,
+    /// Total since the start of the node. A change shows a waiting request that the queue advances.
+    granted_response_permits: AtomicU64,
 }
 
 impl CpuPermits {
@@ -106,7 +106,7 @@ impl CpuPermits {
             admin: pool(half_of_cores),
             control: pool(half_of_cores),
             responses: Semaphore::new(half_of_cores),
-            responses_started: AtomicU64::new(0),
+            granted_response_permits: AtomicU64::new(0),
         }
     }
 
@@ -139,12 +139,15 @@ impl CpuPermits {
 
     /// Calls `step` on this thread until it returns `Step::Done`.
     ///
-    /// The first millisecond runs inline. If steps remain after it and a permit is free, the
-    /// runtime moves its other tasks to another thread first. Without a free permit, the steps
-    /// continue inline.
+    /// Two limits protect the other tasks of this thread:
     ///
-    /// Returns false if a step has returned `Step::NeedsPermit`. The caller must then pass the
-    /// remaining steps to [`Ctx::run_with_permit`].
+    /// - Time: if steps remain after `QUICK_STEPS_MAX` and a permit is free, the runtime moves the
+    ///   other tasks to another thread. Without a free permit, the steps continue anyway.
+    /// - Bytes: the steps share a budget of `QUICK_BYTES` for decompression. A step that exceeds it
+    ///   must have a permit, and returns `Step::NeedsPermit` if none is free.
+    ///
+    /// Returns false after `Step::NeedsPermit`. The caller must then pass the remaining steps to
+    /// [`Ctx::run_with_permit`].
     pub(crate) fn try_run_steps<'a>(
         &'a self,
         mut step: impl FnMut(&mut WorkBudget<&'a Self>) -> Step,
@@ -177,14 +180,17 @@ impl CpuPermits {
     async fn response_permit(&self) -> Option<SemaphorePermit<'_>> {
         // All rounds poll the same future, so the request keeps its place in the queue.
         let mut acquire = pin!(self.responses.acquire());
-        for _ in 0..PERMIT_WAITS_MAX {
-            let started = self.responses_started.load(Ordering::Relaxed);
-            if let Ok(permit) = timeout(PERMIT_WAIT, &mut acquire).await {
-                self.responses_started.fetch_add(1, Ordering::Relaxed);
+        for _ in 0..RESPONSE_WAIT_PERIODS_MAX {
+            let granted_before = self.granted_response_permits.load(Ordering::Relaxed);
+            if let Ok(permit) = timeout(RESPONSE_WAIT_PERIOD, &mut acquire).await {
+                self.granted_response_permits
+                    .fetch_add(1, Ordering::Relaxed);
                 return permit.ok();
             }
 
-            if self.responses_started.load(Ordering::Relaxed) == started {
+            let granted_after = self.granted_response_permits.load(Ordering::Relaxed);
+            let is_queue_stuck = granted_after == granted_before;
+            if is_queue_stuck {
                 break;
             }
         }
@@ -271,9 +277,9 @@ mod tests {
         };
 
         for (duration, expected) in [
-            (PERMIT_WAIT / 3, 10),
-            (PERMIT_WAIT * 9 / 10, 6),
-            (PERMIT_WAIT * 3, 1),
+            (RESPONSE_WAIT_PERIOD / 3, 10),
+            (RESPONSE_WAIT_PERIOD * 9 / 10, 6),
+            (RESPONSE_WAIT_PERIOD * 3, 1),
         ] {
             let responses = (0..10).map(|_| async {
                 let permit = permits.response_permit().await;

@@ -48,22 +48,17 @@ fn is_long_running(node: &Node, row: &Row, frame_bytes: usize) -> bool {
         ))
     );
 
-    // The size up to which a request of this class counts as quick.
-    let quick_bytes = match row.class {
+    match row.class {
         // Produce requests consist mostly of records, so their size says little. The handler itself
         // moves a long validation out of the way of other clients.
-        Class::Produce => usize::MAX,
-        // Always long-running: a few bytes can request all ACLs, quotas or configurations of the
-        // cluster.
-        Class::Admin if only_reads => 0,
-        Class::Admin => QUICK_ADMIN_BYTES,
-        // Always long-running: the client is matched against the patterns of all client metrics
-        // subscriptions.
-        Class::Metrics if has_telemetry_subscriptions(node) => 0,
-        _ => QUICK_BYTES,
-    };
-
-    frame_bytes > quick_bytes
+        Class::Produce => false,
+        // A few bytes can request all ACLs, quotas or configurations of the cluster.
+        Class::Admin if only_reads => true,
+        Class::Admin => frame_bytes > QUICK_ADMIN_BYTES,
+        // The client is matched against the patterns of all client metrics subscriptions.
+        Class::Metrics if has_telemetry_subscriptions(node) => true,
+        _ => frame_bytes > QUICK_BYTES,
+    }
 }
 
 fn has_telemetry_subscriptions(node: &Node) -> bool {
@@ -132,7 +127,8 @@ impl Dispatch {
             return Ok(MaybeReady::Now(Response::close("metadata log is blocked")));
         }
 
-        // The SASL layer responds itself to all frames except requests that may be handled now.
+        // A bare SASL token, or a request that the state of the authentication does not allow, gets
+        // its response from the SASL layer.
         if connection.listener.protocol.has_sasl()
             && let Some(response) = sasl::admit(&self.node, connection, &frame)
         {
@@ -167,19 +163,11 @@ impl Dispatch {
 
         // Each is `None` if it does not apply: only a sample of Produce and Fetch requests is
         // timed, and the request log is usually off.
-        let started = self.node.meters.start_timer(row, version, connection);
+        let started = node.meters.start_timer(row, version, connection);
         let logged = LoggedRequest::received(row, &ctx, frame_bytes);
 
         let mut response = throttle::metered(row, ctx, frame_bytes, |ctx| {
-            if row.forwarding == Some(Forwarding::Forwarded)
-                && let Some(controllers) = ctx.controllers()
-            {
-                forwarding::forward(controllers, ctx, body, handler, row.throttle_field)
-            } else if is_long_running(&self.node, row, frame_bytes) {
-                handle_blocking(row, handler, ctx, body)
-            } else {
-                handler(ctx, body)
-            }
+            route(ctx, row, handler, body, frame_bytes)
         });
 
         // Only Produce and Fetch may overlap with later requests of the connection.
@@ -187,7 +175,7 @@ impl Dispatch {
             *is_exclusive |= !row.class.is_data();
         }
 
-        self.node.meters.count(row, version, connection);
+        node.meters.count(row, version, connection);
         if let Some(request) = logged {
             response = request.complete(response);
         }
@@ -232,6 +220,27 @@ impl Dispatch {
 
         let ctx = context(self.references.local(), connection, header, body.len());
         Ok(handle(ctx, body))
+    }
+}
+
+/// Forwards a request to the active controller, or calls its handler on this node.
+fn route(
+    ctx: &Ctx,
+    row: &'static Row,
+    handler: Handler,
+    body: Bytes,
+    frame_bytes: usize,
+) -> MaybeReady<Response> {
+    if row.forwarding == Some(Forwarding::Forwarded)
+        && let Some(controllers) = ctx.controllers()
+    {
+        return forwarding::forward(controllers, ctx, body, handler, row.throttle_field);
+    }
+
+    if is_long_running(&ctx.node, row, frame_bytes) {
+        handle_blocking(row, handler, ctx, body)
+    } else {
+        handler(ctx, body)
     }
 }
 

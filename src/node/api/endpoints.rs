@@ -121,7 +121,7 @@ pub fn alive(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
 /// leaders of its partitions in that response.
 pub fn listed(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<Endpoint> {
     let mut brokers = brokers(ctx, image);
-    let ended = client_failover::listed(ctx, request);
+    let ended = client_failover::ended_brokers_to_list(ctx, request);
     brokers.retain(|broker| !broker.fenced || ended.contains_key(&broker.id));
     brokers
 }

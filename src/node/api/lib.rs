@@ -33,6 +33,7 @@ mod operations;
 mod remote_status;
 mod repairs;
 pub mod request_failures;
+mod request_histogram;
 mod request_log;
 pub mod request_metrics;
 pub mod table;

@@ -30,32 +30,31 @@ use crate::{Ctx, MaybeReady, Response};
 
 /// Handles both requests. AlterRepairs performs its action, and then responds like DescribeRepairs.
 pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
+    // Only other nodes have this permission. They get the state of all topics.
     let is_node = ctx.allows_on_cluster(Operation::ClusterAction);
-    let action = if ctx.api_key == repair::ALTER_KEY {
-        authorized_action(&ctx, body).map(Some)
-    } else if is_node || ctx.authorize_cluster(Operation::Describe) {
-        Ok(None)
-    } else {
-        Err(ErrorCode::ClusterAuthorizationFailed)
-    };
-    let action = match action {
+    let action = match admit(&ctx, body, is_node) {
         Ok(action) => action,
         Err(error) => return MaybeReady::Now(respond(&ctx, error, &Status::default())),
     };
 
     MaybeReady::exclusive(async move {
-        let work = move |ctx: &Ctx| {
-            if let Some(action) = action
-                && let Err(error) = perform(ctx, action)
-            {
-                return respond(ctx, error, &Status::default());
-            }
-            respond(ctx, ErrorCode::None, &status(ctx, is_node))
-        };
-
+        let work = move |ctx: &Ctx| perform_and_describe(ctx, action, is_node);
         let response = ctx.run_with_permit(Pool::General, work).await;
         response.unwrap_or_else(|| Response::close("request handler was cancelled"))
     })
+}
+
+/// Authorizes a request. Returns the action of AlterRepairs, or `None` for DescribeRepairs.
+fn admit(ctx: &Ctx, body: &[u8], is_node: bool) -> Result<Option<Action>, ErrorCode> {
+    if ctx.api_key == repair::ALTER_KEY {
+        let action = authorized_action(ctx, body)?;
+        return Ok(Some(action));
+    }
+
+    if !is_node && !ctx.authorize_cluster(Operation::Describe) {
+        return Err(ErrorCode::ClusterAuthorizationFailed);
+    }
+    Ok(None)
 }
 
 /// Decodes the action of an AlterRepairs request, and checks the permissions for it.
@@ -72,6 +71,18 @@ fn authorized_action(ctx: &Ctx, body: &[u8]) -> Result<Action, ErrorCode> {
     }
 
     Ok(action)
+}
+
+fn perform_and_describe(ctx: &Ctx, action: Option<Action>, is_node: bool) -> Response {
+    let result = match action {
+        Some(action) => perform(ctx, action),
+        None => Ok(()),
+    };
+
+    match result {
+        Ok(()) => respond(ctx, ErrorCode::None, &status(ctx, is_node)),
+        Err(error) => respond(ctx, error, &Status::default()),
+    }
 }
 
 fn perform(ctx: &Ctx, action: Action) -> Result<(), ErrorCode> {
@@ -127,6 +138,7 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
     let progress = scrubber.progress();
     let interval_ms = scrubber.settings().interval_ms;
     let pass_age_ms = progress.iter().map(|dir| dir.age_ms).max();
+    let overdue_after_ms = interval_ms.saturating_mul(2);
 
     let replicas = &ctx.node.replicas;
     Status {
@@ -147,8 +159,7 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
         dropped_offsets: replicas.repair_counts().dropped_offsets(),
         pass_age_ms,
         has_complete_pass: progress.iter().all(|dir| dir.completed_ms.is_some()),
-        // The age is `None` if background passes are disabled, and `None` is less than any `Some`.
-        is_pass_overdue: pass_age_ms > Some(interval_ms.saturating_mul(2)),
+        is_pass_overdue: pass_age_ms.is_some_and(|age_ms| age_ms > overdue_after_ms),
         scrub: scrubber
             .requested()
             .map(|requested| scrub(&requested, is_visible)),

@@ -9,19 +9,23 @@
 //! ```text
 //! Produce v3..v13 | Fetch v4..v18 (consumers) | ListOffsets v1.. | ... | Fetch v4..v18 (followers)
 //! ```
+//!
+//! The histograms are a second array, with an element for each name. Both arrays begin with the
+//! APIs in the order of their keys, so an API key is an index into `ROWS` and into the histograms.
 
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::ApiKey;
 use ottla_base::per_core::{PerCore, cores};
 use ottla_wire::service::ConnectionInfo;
-use parking_lot::Mutex;
 
 use super::ctx::NodeRef;
 use super::event_counts::EventCounts;
 use super::request_failures::RequestFailures;
+pub use super::request_histogram::Distribution;
+use super::request_histogram::Histogram;
 use super::table::{Class, ROWS, Row};
 use super::{MaybeReady, Response};
 
@@ -33,17 +37,17 @@ const FETCH_NAMES: [&str; 2] = [FETCH_CONSUMER, FETCH_FOLLOWER];
 /// Positions of these two names in [`request_names`].
 const FETCH_CONSUMER_INDEX: usize = ROWS.len();
 const FETCH_FOLLOWER_INDEX: usize = ROWS.len() + 1;
-/// Number of API names whose durations are recorded separately.
-const NAMES: usize = ROWS.len() + FETCH_NAMES.len();
+/// Length of [`request_names`].
+const NAME_COUNT: usize = ROWS.len() + FETCH_NAMES.len();
 
 /// One of this many Produce and Fetch requests is timed.
 const TIMING_INTERVAL: u64 = 16;
 
 /// Index of the first counter of each API, which has one counter per version. The counters of
 /// follower fetches come last.
-static FIRST_COUNTER: [usize; ROWS.len() + 1] = first_counters();
+static FIRST_COUNTER_BY_KEY: [usize; ROWS.len() + 1] = first_counters();
 const FIRST_FOLLOWER_COUNTER: usize = first_counters()[ROWS.len()];
-const COUNTERS: usize = FIRST_FOLLOWER_COUNTER + version_count(FETCH_KEY as usize);
+const COUNTER_COUNT: usize = FIRST_FOLLOWER_COUNTER + version_count(FETCH_KEY as usize);
 
 const fn version_count(row: usize) -> usize {
     let versions = &ROWS[row].versions;
@@ -73,16 +77,16 @@ pub enum Quantity {
     RequestBytes,
 }
 
-const QUANTITIES: usize = 4;
+const QUANTITY_COUNT: usize = 4;
 
 /// The request metrics of a node.
 pub struct RequestMetrics {
     pub failures: RequestFailures,
     pub events: EventCounts,
-    /// Number of requests by API and version; see [`FIRST_COUNTER`].
-    counters: PerCore<[AtomicU64; COUNTERS]>,
+    /// Number of requests by API and version; see [`FIRST_COUNTER_BY_KEY`].
+    counters: PerCore<[AtomicU64; COUNTER_COUNT]>,
     /// In the order of [`request_names`], and allocated when the first such request is timed.
-    histograms: [OnceLock<Box<[Histogram; QUANTITIES]>>; NAMES],
+    histograms: [OnceLock<Box<[Histogram; QUANTITY_COUNT]>>; NAME_COUNT],
     started_at: Instant,
 }
 
@@ -118,10 +122,8 @@ impl RequestMetrics {
         // The request counter of this core also selects the sample.
         if row.class.is_data() {
             let counter = self.counter(row, version, connection);
-            if !counter
-                .load(Ordering::Relaxed)
-                .is_multiple_of(TIMING_INTERVAL)
-            {
+            let count = counter.load(Ordering::Relaxed);
+            if !count.is_multiple_of(TIMING_INTERVAL) {
                 return None;
             }
         }
@@ -140,7 +142,7 @@ impl RequestMetrics {
         let first = if is_for_replica(row, connection) {
             FIRST_FOLLOWER_COUNTER
         } else {
-            FIRST_COUNTER[row.key as usize]
+            FIRST_COUNTER_BY_KEY[row.key as usize]
         };
         &self.counters.local()[first + (version - row.versions.start()) as usize]
     }
@@ -168,7 +170,7 @@ impl RequestMetrics {
 
         for row in ROWS {
             for (index, version) in row.versions.clone().enumerate() {
-                let count = self.sum(FIRST_COUNTER[row.key as usize] + index);
+                let count = self.sum(FIRST_COUNTER_BY_KEY[row.key as usize] + index);
                 if row.key == FETCH_KEY {
                     let follower_count = self.sum(FIRST_FOLLOWER_COUNTER + index);
                     add(row.name, version, count + follower_count);
@@ -215,12 +217,12 @@ impl RequestMetrics {
         }
     }
 
-    /// Returns the distribution of each timed API, in microseconds or bytes. `shares` selects the
-    /// quantiles, such as 0.99 for the 99th percentile.
+    /// Returns the distribution of each timed API, in microseconds or bytes. `fractions` selects
+    /// the quantiles, such as 0.99 for the 99th percentile.
     pub fn distributions(
         &self,
         quantity: Quantity,
-        shares: &[f64],
+        fractions: &[f64],
     ) -> Vec<(&'static str, Distribution)> {
         let counts = self.counts();
 
@@ -236,7 +238,7 @@ impl RequestMetrics {
                 .map(|count| count.count)
                 .sum();
             let histogram = &histograms[quantity as usize];
-            distributions.push((name, histogram.distribution(shares, requests)));
+            distributions.push((name, histogram.distribution(fractions, requests)));
         }
 
         distributions
@@ -283,8 +285,9 @@ pub(super) fn record_when_ready(
 
     response.map(move |response| {
         let remote = started.elapsed().saturating_sub(local);
-        let name_indexes = [Some(row.key as usize), fetch_name_index];
-        for index in name_indexes.into_iter().flatten() {
+        node.meters
+            .record_sample(row.key as usize, local, remote, request_bytes);
+        if let Some(index) = fetch_name_index {
             node.meters
                 .record_sample(index, local, remote, request_bytes);
         }
@@ -297,187 +300,6 @@ pub(super) fn record_when_ready(
             .record_response(row, version, &response);
         response
     })
-}
-
-/// Statistics of the timed requests, with an error of up to 7 %. The quantiles cover the last
-/// minutes, and the other values the time since the start of the node.
-#[derive(Debug, Default)]
-pub struct Distribution {
-    pub quantiles: Vec<f64>,
-    pub min: f64,
-    pub max: f64,
-    pub mean: f64,
-    pub standard_deviation: f64,
-    /// Number of all requests, including those that were not timed.
-    pub count: u64,
-    /// Estimate for all requests. It never decreases.
-    pub sum: f64,
-}
-
-/// Histogram with eight buckets per power of two. In every minute with requests,
-/// the previous counts are halved, so that the quantiles reflect the last minutes.
-struct Histogram {
-    buckets: [AtomicU32; BUCKETS],
-    /// The minute since the start of the node in which the counts were last halved.
-    minute: AtomicU64,
-    /// Counts that the halving has removed from the buckets. The statistics since the start of the
-    /// node still include them.
-    expired: Mutex<[u64; BUCKETS]>,
-    /// Highest sum that was reported.
-    sum: AtomicU64,
-}
-
-/// Number of buckets per power of two.
-const EIGHTHS: usize = 8;
-/// Covers durations of up to a day, in microseconds.
-const BUCKETS: usize = 36 * EIGHTHS;
-
-impl Default for Histogram {
-    fn default() -> Self {
-        Self {
-            buckets: std::array::from_fn(|_| AtomicU32::new(0)),
-            minute: AtomicU64::new(0),
-            expired: Mutex::new([0; BUCKETS]),
-            sum: AtomicU64::new(0),
-        }
-    }
-}
-
-impl Histogram {
-    fn record(&self, value: u64, since_start: Duration) {
-        let minute = since_start.as_secs() / 60;
-        // Only the thread that advances the minute halves the counts.
-        let is_new_minute = self.minute.load(Ordering::Relaxed) < minute
-            && self.minute.fetch_max(minute, Ordering::Relaxed) < minute;
-        if is_new_minute {
-            self.halve_counts();
-        }
-
-        if let Some(bucket) = self.buckets.get(bucket_of(value)) {
-            bucket.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    fn halve_counts(&self) {
-        let mut expired = self.expired.lock();
-        for (bucket, expired) in self.buckets.iter().zip(expired.iter_mut()) {
-            // Rounded up, so that a count of 1 also expires.
-            let half = bucket.load(Ordering::Relaxed).div_ceil(2);
-            bucket.fetch_sub(half, Ordering::Relaxed);
-            *expired += u64::from(half);
-        }
-    }
-
-    /// Computes the statistics. The recorded values are a sample of this number of `requests`.
-    fn distribution(&self, shares: &[f64], requests: u64) -> Distribution {
-        let totals = self.totals();
-        // Without samples, the extremes and the mean are NaN.
-        let mean = totals.sum / totals.count;
-        // Rounding can make the difference slightly negative, and its square root would be NaN.
-        let variance = (totals.sum_of_squares / totals.count - mean * mean).max(0.0);
-        let quantiles = self.quantiles(shares);
-
-        // The estimate falls if the mean does, but the reported sum must never decrease.
-        let estimated_sum = (mean * requests as f64) as u64;
-        let reported_sum = self.sum.fetch_max(estimated_sum, Ordering::Relaxed);
-
-        Distribution {
-            quantiles,
-            min: totals.min.unwrap_or(f64::NAN),
-            max: totals.max.unwrap_or(f64::NAN),
-            mean,
-            standard_deviation: variance.sqrt(),
-            count: requests,
-            sum: reported_sum.max(estimated_sum) as f64,
-        }
-    }
-
-    /// Adds up all samples since the start of the node.
-    fn totals(&self) -> Totals {
-        let expired = self.expired.lock();
-
-        let mut totals = Totals::default();
-        for (index, bucket) in self.buckets.iter().enumerate() {
-            let count = f64::from(bucket.load(Ordering::Relaxed)) + expired[index] as f64;
-            if count > 0.0 {
-                totals.add(middle(index), count);
-            }
-        }
-        totals
-    }
-
-    /// Returns the quantile for each share from 0 to 1; NaN if there are no recent values.
-    fn quantiles(&self, shares: &[f64]) -> Vec<f64> {
-        let counts: Vec<u32> = self
-            .buckets
-            .iter()
-            .map(|bucket| bucket.load(Ordering::Relaxed))
-            .collect();
-        let total: f64 = counts.iter().copied().map(f64::from).sum();
-
-        let quantile = |share: &f64| {
-            let mut cumulative = 0.0;
-            for (bucket, count) in counts.iter().enumerate() {
-                cumulative += f64::from(*count);
-                // The first condition makes share 0 skip the empty buckets at the start.
-                if cumulative > 0.0 && cumulative >= total * share {
-                    return middle(bucket);
-                }
-            }
-            f64::NAN
-        };
-
-        shares.iter().map(quantile).collect()
-    }
-}
-
-/// The extremes and the sums of the samples of a histogram.
-#[derive(Default)]
-struct Totals {
-    min: Option<f64>,
-    max: Option<f64>,
-    count: f64,
-    sum: f64,
-    sum_of_squares: f64,
-}
-
-impl Totals {
-    /// Adds `count` samples of a value. The values must be added in ascending order.
-    fn add(&mut self, value: f64, count: f64) {
-        self.min = self.min.or(Some(value));
-        self.max = Some(value);
-        self.count += count;
-        self.sum += count * value;
-        self.sum_of_squares += count * value * value;
-    }
-}
-
-/// Returns the bucket of a value. Values below 8 have one each, and form group 0. For larger
-/// values, the highest bit selects a group of eight buckets, and the next three bits select the
-/// bucket in that group. Group 1 covers 8 to 15, group 2 covers 16 to 31, and so on, so the group
-/// is `power - 2`. Values beyond the last group go into the last bucket.
-fn bucket_of(value: u64) -> usize {
-    match value {
-        0..8 => value as usize,
-        _ => {
-            let power = value.ilog2() as usize;
-            let eighth = (value >> (power - 3)) as usize % EIGHTHS;
-            ((power - 2) * EIGHTHS + eighth).min(BUCKETS - 1)
-        }
-    }
-}
-
-/// Returns the value in the middle of a bucket, which represents all of its values.
-fn middle(bucket: usize) -> f64 {
-    match bucket {
-        0..8 => bucket as f64,
-        _ => {
-            // The inverse of `bucket_of`: the buckets of group `g` have the width `2^(g - 1)`, and
-            // the group starts at eight times that width.
-            let width = (1_u64 << (bucket / EIGHTHS - 1)) as f64;
-            width * ((EIGHTHS + bucket % EIGHTHS) as f64 + 0.5)
-        }
-    }
 }
 
 #[cfg(test)]
@@ -534,25 +356,6 @@ mod tests {
     }
 
     #[test]
-    fn buckets_are_no_wider_than_an_eighth_and_follow_each_other() {
-        let mut last = 0;
-        for value in (0..100_000).chain([1 << 20, (1 << 35) + 7, u64::MAX]) {
-            let bucket = bucket_of(value);
-            assert!(
-                bucket == last || bucket == last + 1 || value >= 100_000,
-                "{value}"
-            );
-            last = bucket;
-
-            let off = (middle(bucket) - value as f64).abs();
-            assert!(
-                value > 1 << 36 || off <= value as f64 / 15.0 + 0.001,
-                "{value}: {off}"
-            );
-        }
-    }
-
-    #[test]
     fn a_request_that_waits_has_two_parts() {
         let meters = RequestMetrics::default();
         meters.record_sample(0, Duration::from_millis(2), Duration::from_millis(30), 500);
@@ -573,35 +376,5 @@ mod tests {
         near(Quantity::LocalTime, 2000.0);
         near(Quantity::RemoteTime, 30_000.0);
         near(Quantity::RequestBytes, 500.0);
-    }
-
-    #[test]
-    fn histograms_cover_the_last_minutes() {
-        let times = Histogram::default();
-        let second = Duration::from_secs;
-
-        for _ in 0..100 {
-            times.record(100, second(1));
-        }
-        let near = |found: f64, ms: f64| (found - ms).abs() <= ms / 15.0;
-        assert!(near(times.quantiles(&[0.5])[0], 100.0));
-
-        for minute in 1..=8 {
-            times.record(2, second(60 * minute));
-        }
-        let [half, nearly_all] = times.quantiles(&[0.5, 0.999])[..] else {
-            panic!("two")
-        };
-        assert!(
-            near(half, 2.0) && near(nearly_all, 2.0),
-            "{half} {nearly_all}"
-        );
-
-        let all = times.distribution(&[], 216);
-        assert!(
-            near(all.sum, 20_032.0) && near(all.mean, 92.7) && near(all.standard_deviation, 25.7),
-            "{all:?}"
-        );
-        assert!(near(all.min, 2.0) && near(all.max, 100.0), "{all:?}");
     }
 }

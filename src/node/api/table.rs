@@ -8,7 +8,8 @@
 //! - The resource and the operation of the required permission, or `Nothing Any` if there is none.
 //! - The request class.
 //! - The first version whose response has a `throttle_time_ms`, or the position of that field if it
-//!   is not the first one. A hyphen means that the response has no such field.
+//!   is not the first one: `Second`, `Third` or `Last` (see [`ThrottleField`]). A hyphen means that
+//!   the response has no such field.
 //!
 //! The second line has the handler as `[family::file]`, followed by the [`Forwarding`] of requests
 //! that a broker forwards to the active controller. A hyphen means that there is none.
@@ -178,7 +179,10 @@ macro_rules! rows {
     };
 }
 
-// The documentation of this module describes the columns.
+// The documentation of this module describes the columns:
+//
+//  key name                     versions listeners resource        operation       class   throttle
+//     [handler] forwarding
 rows! {
      0 Produce                      3..=13 Broker     Topic           Write           Produce 0
        [data::produce];
@@ -412,15 +416,20 @@ mod tests {
         }
     }
 
-    /// Writes the throttle time into responses of all versions, including those that should lack
-    /// the field. It is short, because the decoder allocates memory for it if it reads it as a
-    /// number of elements. Other nodes are not throttled, and `produce_response` tests Produce.
+    /// Writes a throttle time into a response of each version, and checks that exactly the versions
+    /// from the table decode it as `throttle_time_ms`.
+    ///
+    /// The time is also written into versions that should lack the field. The decoder may then read
+    /// it as the length of an array and allocate that much memory, so the time is only 1 ms.
+    ///
+    /// Requests of other nodes are not throttled, and `produce_response` tests Produce.
     #[test]
     fn every_response_with_the_field_contains_the_throttle_time() {
         let mut with_field = 0;
         let is_tested = |row: &&Row| !matches!(row.class, Class::Peer | Class::Produce);
         for row in rows().iter().filter(is_tested) {
-            let (field, first) = match row.throttle_field {
+            // The position to write to in every version, and the first version that has the field.
+            let (field, first_version) = match row.throttle_field {
                 ThrottleField::Missing => (ThrottleField::Since(0), i16::MAX),
                 ThrottleField::Since(first) => (ThrottleField::Since(0), first),
                 ThrottleField::Third => (ThrottleField::Third, 1),
@@ -441,7 +450,7 @@ mod tests {
 
                 assert_eq!(
                     has_field,
-                    version >= first,
+                    version >= first_version,
                     "{} {version}: {text}",
                     row.name
                 );

@@ -2,6 +2,15 @@
 //! its quota gets the response immediately, but its connection is muted for the throttle time
 //! (KIP-219). Without quotas, none of this code runs.
 //!
+//! To *charge* a quota is to add an amount to the usage of the client. If that exceeds the quota,
+//! the request gets a *throttle*. A request passes through these steps:
+//!
+//! 1. [`metered`] attaches a [`Usage`] to the request and measures its thread time.
+//! 2. The handler charges the quotas that affect its response: those for fetched bytes and for
+//!    partition mutations.
+//! 3. When the response is ready, `throttle_response` charges the produced bytes and the thread
+//!    time, and applies the longest throttle.
+//!
 //! In Kafka, `request_percentage` is a share of the time of its network and request threads. Ottla
 //! has no such dedicated threads: any free thread runs a request, in one go or in pieces between
 //! waits. The recorded time is the thread time from parsing the request to the encoded response.
@@ -26,6 +35,45 @@ use super::request_metrics::is_for_replica;
 use super::table::{Class, Row};
 use super::{Ctx, MaybeReady, Response};
 
+/// One second of thread time in the unit of `request_percentage`.
+const PERCENT_PER_SECOND: f64 = 100.0;
+
+/// Starts a request and records its usage if the client may have a quota.
+pub fn metered(
+    row: &'static Row,
+    mut ctx: Ctx,
+    request_bytes: usize,
+    start: impl FnOnce(&Ctx) -> MaybeReady<Response>,
+) -> MaybeReady<Response> {
+    // Quotas are looked up by user, so none applies before the authentication.
+    if !ctx.node.quotas.is_any_set() || !ctx.connection.principal.is_known() {
+        return start(&ctx);
+    }
+
+    let usage = Arc::new(Usage::new(request_bytes));
+    ctx.usage = Some(usage.clone());
+
+    match usage.run_with_stopwatch(|| start(&ctx)) {
+        MaybeReady::Now(response) => {
+            MaybeReady::Now(throttle_response(row, &ctx, &usage, response))
+        }
+        MaybeReady::Later {
+            mut future,
+            is_exclusive,
+        } => {
+            // Only the polls are timed, not the waits between them.
+            let timed = poll_fn(move |context| {
+                let polled = usage.run_with_stopwatch(|| future.poll_unpin(context));
+                polled.map(|response| throttle_response(row, &ctx, &usage, response))
+            });
+            MaybeReady::Later {
+                future: timed.boxed(),
+                is_exclusive,
+            }
+        }
+    }
+}
+
 /// Resources that a request has used so far.
 pub struct Usage {
     request_bytes: usize,
@@ -39,8 +87,16 @@ pub struct Usage {
 struct Throttle {
     /// Time at which the throttle ends.
     until_ms: i64,
-    /// The quota that has imposed the throttle; `None` for the partition mutation quota (KIP-599).
-    cause: Option<Measured>,
+    cause: ThrottleCause,
+}
+
+/// The quota that has imposed a throttle.
+#[derive(Clone, Copy)]
+enum ThrottleCause {
+    /// A quota for bytes or for thread time.
+    Rate(Measured),
+    /// The partition mutation quota (KIP-599).
+    PartitionMutations,
 }
 
 /// Thread time of a request that has not been charged to a quota yet.
@@ -60,8 +116,9 @@ impl Usage {
         }
     }
 
-    /// Runs a part of the request and records its thread time.
-    fn run_timed<R>(&self, work: impl FnOnce() -> R) -> R {
+    /// Runs a part of the request in the task that waits for the response, and measures its thread
+    /// time. `work` may call `take_thread_time`, so the start time is stored in the stopwatch.
+    fn run_with_stopwatch<R>(&self, work: impl FnOnce() -> R) -> R {
         self.stopwatch.lock().running_since = Some(Instant::now());
         let (result, yielded) = measure_yields(work);
 
@@ -73,26 +130,23 @@ impl Usage {
         result
     }
 
-    /// Returns the thread time since the last call, and resets it. Includes the part of the request
-    /// that is running now. The unit is that of `request_percentage`: one second is 100.
+    /// Returns the thread time since the last call, in the unit of `request_percentage`. Includes
+    /// the part of the request that is running now.
     fn take_thread_time(&self) -> f64 {
         let mut stopwatch = self.stopwatch.lock();
-        let running = match &mut stopwatch.running_since {
-            Some(since) => {
-                let now = Instant::now();
-                let elapsed = now - *since;
-                *since = now;
-                elapsed
-            }
-            None => Duration::ZERO,
-        };
+        let mut thread_time = std::mem::take(&mut stopwatch.counted);
 
-        let thread_time = std::mem::take(&mut stopwatch.counted) + running;
-        thread_time.as_secs_f64() * 100.0
+        if let Some(since) = stopwatch.running_since {
+            let now = Instant::now();
+            thread_time += now - since;
+            stopwatch.running_since = Some(now);
+        }
+
+        thread_time.as_secs_f64() * PERCENT_PER_SECOND
     }
 
     /// Throttles the request for `wait_ms`, unless another quota already throttles it for longer.
-    fn extend_throttle(&self, cause: Option<Measured>, wait_ms: i64, now_ms: i64) {
+    fn extend_throttle(&self, cause: ThrottleCause, wait_ms: i64, now_ms: i64) {
         let until_ms = now_ms.saturating_add(wait_ms);
         let mut throttle = self.throttle.lock();
         let is_longest = throttle.is_none_or(|current| until_ms > current.until_ms);
@@ -106,42 +160,6 @@ impl Usage {
     }
 }
 
-/// Starts a request and records its usage if the client may have a quota.
-pub fn metered(
-    row: &'static Row,
-    mut ctx: Ctx,
-    request_bytes: usize,
-    start: impl FnOnce(&Ctx) -> MaybeReady<Response>,
-) -> MaybeReady<Response> {
-    // Quotas are looked up by user, so none applies before the authentication.
-    if !ctx.node.quotas.is_any_set() || !ctx.connection.principal.is_known() {
-        return start(&ctx);
-    }
-
-    let usage = Arc::new(Usage::new(request_bytes));
-    ctx.usage = Some(usage.clone());
-
-    match usage.run_timed(|| start(&ctx)) {
-        MaybeReady::Now(response) => {
-            MaybeReady::Now(throttle_response(row, &ctx, &usage, response))
-        }
-        MaybeReady::Later {
-            mut future,
-            is_exclusive,
-        } => {
-            // Only the polls are timed, not the waits between them.
-            let timed = poll_fn(move |context| {
-                let polled = usage.run_timed(|| future.poll_unpin(context));
-                polled.map(|response| throttle_response(row, &ctx, &usage, response))
-            });
-            MaybeReady::Later {
-                future: timed.boxed(),
-                is_exclusive,
-            }
-        }
-    }
-}
-
 /// Records the usage of the request and throttles the client if it exceeds its quota.
 fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response) -> Response {
     let now_ms = ctx.now_ms();
@@ -150,7 +168,8 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         Next::Continue => {}
         // The controller has throttled a forwarded request.
         Next::Mute(wait_ms) => {
-            usage.extend_throttle(Some(Measured::RequestTime), wait_ms as i64, now_ms)
+            let cause = ThrottleCause::Rate(Measured::RequestTime);
+            usage.extend_throttle(cause, wait_ms as i64, now_ms);
         }
         Next::Close(_) => return response,
     }
@@ -171,13 +190,18 @@ fn charge_request(row: &Row, ctx: &Ctx, usage: &Usage, response: &Response, now_
         ctx.charge(usage, Measured::ProducedBytes, bytes, now_ms);
     }
 
-    // The thread time of other nodes is only reported. A request without a response, such as
-    // Produce with acks=0, is not charged for its time.
+    // Other nodes are exempt from quotas, so their thread time is only reported in the metrics.
     if is_from_node(row, ctx) {
         let thread_time = usage.take_thread_time();
         ctx.node.quotas.record_exempt_time(thread_time, now_ms);
-    } else if response.body.is_some() && row.class != Class::Fetch {
-        // The Fetch handler checks this quota itself, because throttled consumers get no records.
+        return;
+    }
+
+    // A request without a response, such as Produce with acks=0, is not charged for its time.
+    let has_response = response.body.is_some();
+    // The Fetch handler charges the time itself, because throttled consumers get no records.
+    let is_charged_by_handler = row.class == Class::Fetch;
+    if has_response && !is_charged_by_handler {
         ctx.charge_thread_time(usage, now_ms);
     }
 }
@@ -191,10 +215,10 @@ fn apply_throttle(row: &Row, ctx: &Ctx, throttle: Throttle, response: &mut Respo
     }
     let throttle_ms = wait_ms.unsigned_abs();
 
-    if let Some(cause) = throttle.cause {
+    if let ThrottleCause::Rate(measured) = throttle.cause {
         ctx.node
             .quotas
-            .record_throttle(cause, ctx.quota_client(), wait_ms, now_ms);
+            .record_throttle(measured, ctx.quota_client(), wait_ms, now_ms);
     }
     ctx.node.meters.failures.record_throttled(row, throttle_ms);
     ctx.record_throttle(row, throttle_ms);
@@ -228,8 +252,8 @@ impl Ctx {
     }
 
     /// Runs a part of the request in a different task than the one that waits for the response, and
-    /// records its thread time. Unlike `Usage::run_timed`, it leaves `running_since` alone, which
-    /// the waiting task may use at the same time.
+    /// records its thread time. The start time is kept in a local variable, because the waiting
+    /// task may use the one in the stopwatch at the same time.
     pub(super) fn run_timed<R>(&self, work: impl FnOnce() -> R) -> R {
         let Some(usage) = &self.usage else {
             return work();
@@ -245,19 +269,17 @@ impl Ctx {
     fn charge(&self, usage: &Usage, measured: Measured, amount: f64, now_ms: i64) {
         let quotas = &self.node.quotas;
         let wait_ms = quotas.record(measured, self.quota_client(), amount, now_ms);
-        usage.extend_throttle(Some(measured), wait_ms, now_ms);
+        usage.extend_throttle(ThrottleCause::Rate(measured), wait_ms, now_ms);
     }
 
     fn charge_thread_time(&self, usage: &Usage, now_ms: i64) {
         let thread_time = usage.take_thread_time();
         self.charge(usage, Measured::RequestTime, thread_time, now_ms);
     }
+}
 
-    fn revert_fetched(&self, bytes: f64, now_ms: i64) {
-        let quotas = &self.node.quotas;
-        quotas.revert(Measured::FetchedBytes, self.quota_client(), bytes, now_ms);
-    }
-
+// The quota for fetched bytes.
+impl Ctx {
     /// Returns the maximum response size for a consumer. A larger response would only cause a
     /// longer throttle time.
     pub fn fetched_bytes_max(&self) -> usize {
@@ -279,24 +301,31 @@ impl Ctx {
             return true;
         };
 
-        // The first batch of a response is sent whole, so it can be larger than the client may
-        // fetch in all quota windows together. If it were charged first, it would exceed the quota
-        // on every retry, and the consumer would never get past it. Charging 0 only checks whether
-        // the quota is already exceeded. The real size is charged below.
-        let is_oversized = bytes > self.fetched_bytes_max();
-        let amount = if is_oversized { 0.0 } else { bytes as f64 };
-
-        let now_ms = self.now_ms();
-        self.charge_thread_time(usage, now_ms);
-        self.charge(usage, Measured::FetchedBytes, amount, now_ms);
-        if usage.is_throttled() {
-            // The records are not sent, so they must not count.
-            self.revert_fetched(amount, now_ms);
-            return false;
+        if bytes <= self.fetched_bytes_max() {
+            return self.charge_fetch_unless_throttled(usage, bytes);
         }
 
-        if is_oversized {
+        // The first batch of a response is sent whole, so it can be larger than the quota ever
+        // allows, and the consumer would never get past it. Such a batch is therefore sent if the
+        // quota is not exceeded yet, which a charge of 0 bytes tests. Its size is recorded
+        // afterwards.
+        let is_within_quota = self.charge_fetch_unless_throttled(usage, 0);
+        if is_within_quota {
             self.record_fetched(bytes);
+        }
+        is_within_quota
+    }
+
+    /// Charges the thread time and the bytes of a fetch. If the request is then throttled, refunds
+    /// the bytes, because the records are not sent, and returns false.
+    fn charge_fetch_unless_throttled(&self, usage: &Usage, bytes: usize) -> bool {
+        let now_ms = self.now_ms();
+        self.charge_thread_time(usage, now_ms);
+        self.charge(usage, Measured::FetchedBytes, bytes as f64, now_ms);
+
+        if usage.is_throttled() {
+            self.refund_fetched(bytes, now_ms);
+            return false;
         }
         true
     }
@@ -313,13 +342,27 @@ impl Ctx {
         // A throttled consumer gets responses without records, which still have a size. If that
         // size counted, the retries alone could keep the consumer above a small quota.
         if was_throttled {
-            self.revert_fetched(bytes as f64, now_ms);
+            self.refund_fetched(bytes, now_ms);
         }
     }
 
-    /// Charges the quota for creating or deleting this many partitions. If it is exhausted, returns
-    /// the time until changes are possible again.
-    pub fn change_partitions(&self, partitions: usize) -> Result<(), i64> {
+    /// Removes bytes from the usage of the client. A throttle that they have caused remains.
+    fn refund_fetched(&self, bytes: usize, now_ms: i64) {
+        let quotas = &self.node.quotas;
+        quotas.revert(
+            Measured::FetchedBytes,
+            self.quota_client(),
+            bytes as f64,
+            now_ms,
+        );
+    }
+}
+
+// The quota for partition mutations.
+impl Ctx {
+    /// Charges the quota for creating or deleting this many partitions. If it is exhausted, charges
+    /// nothing and returns the milliseconds until mutations are possible again.
+    pub fn try_charge_mutations(&self, partitions: usize) -> Result<(), i64> {
         if self.usage.is_none() {
             return Ok(());
         }
@@ -328,10 +371,17 @@ impl Ctx {
         quotas.change_partitions(self.quota_client(), partitions, self.now_ms())
     }
 
+    /// Charges the quota for creating or deleting this many partitions, even if it is exhausted.
+    /// Returns the throttle time in milliseconds.
+    fn charge_mutations(&self, partitions: usize, now_ms: i64) -> i64 {
+        let quotas = &self.node.quotas;
+        quotas.record_partition_changes(self.quota_client(), partitions, now_ms)
+    }
+
     /// Returns the partition mutation quota for a request. From version `strict_from` on, changes
     /// that exceed it are rejected. Older clients do not know THROTTLING_QUOTA_EXCEEDED, so their
     /// changes are applied, and they are throttled afterwards.
-    pub fn partition_changes(&self, strict_from: i16) -> PartitionMutationQuota {
+    pub fn mutation_quota(&self, strict_from: i16) -> PartitionMutationQuota {
         PartitionMutationQuota {
             ctx: self.clone(),
             is_strict: self.api_version >= strict_from,
@@ -355,14 +405,13 @@ impl PartitionMutationQuota {
         let now_ms = self.ctx.now_ms();
 
         if !self.is_strict {
-            let quotas = &self.ctx.node.quotas;
-            let wait_ms = quotas.changed_partitions(self.ctx.quota_client(), partitions, now_ms);
-            usage.extend_throttle(None, wait_ms, now_ms);
+            let wait_ms = self.ctx.charge_mutations(partitions, now_ms);
+            usage.extend_throttle(ThrottleCause::PartitionMutations, wait_ms, now_ms);
             return Ok(());
         }
 
-        if let Err(wait_ms) = self.ctx.change_partitions(partitions) {
-            usage.extend_throttle(None, wait_ms, now_ms);
+        if let Err(wait_ms) = self.ctx.try_charge_mutations(partitions) {
+            usage.extend_throttle(ThrottleCause::PartitionMutations, wait_ms, now_ms);
             return Err(Problem::new(
                 ErrorCode::ThrottlingQuotaExceeded,
                 "The throttling quota has been exceeded.",

@@ -7,7 +7,8 @@
 //! the disk, except [`TlsListeners::identity`].
 //!
 //! The *identity* of a listener is its loaded stores and the TLS configuration built from them.
-//! *Dynamic* settings come from the cluster metadata, and override the configuration file.
+//! *Dynamic* settings come from the cluster metadata, and override the configuration file. If their
+//! stores are unusable at startup, a listener can *fall back* to the stores of that file.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -72,6 +73,12 @@ struct Sources {
     revocation_lists: Stamp,
 }
 
+/// An identity that is not in use yet, and the sources from which it was loaded.
+struct LoadedIdentity {
+    sources: Sources,
+    identity: Identity,
+}
+
 impl TlsListeners {
     /// Opens the key stores and trust stores of all listeners.
     pub fn open(config: &EffectiveConfig, clock: Arc<dyn Clock>) -> Result<Self, SettingError> {
@@ -81,7 +88,7 @@ impl TlsListeners {
     fn open_with(
         config: &EffectiveConfig,
         clock: Arc<dyn Clock>,
-        load: impl Fn(&Listener) -> Result<(Sources, Identity), SettingError>,
+        load: impl Fn(&Listener) -> Result<LoadedIdentity, SettingError>,
     ) -> Result<Self, SettingError> {
         let node = config.node();
 
@@ -91,7 +98,7 @@ impl TlsListeners {
                 continue;
             }
 
-            let (sources, identity) = load(listener)?;
+            let LoadedIdentity { sources, identity } = load(listener)?;
             let tls = TlsListener {
                 listener: listener.clone(),
                 is_inter_broker: listener.name == node.listeners.inter_broker,
@@ -115,7 +122,7 @@ impl TlsListeners {
         config: &EffectiveConfig,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, SettingError> {
-        let file_config = EffectiveConfig::of_file(config.of_logins()?);
+        let file_config = EffectiveConfig::of_file(config.validated_start_config()?);
         Self::open_with(config, clock, |listener| {
             load_or_fall_back(listener, config, &file_config)
         })
@@ -135,8 +142,8 @@ impl TlsListeners {
         Some(tls.identity.clone())
     }
 
-    /// Returns why another node with the same stores could not connect to this listener. Its
-    /// certificate must be valid for `host`, if one is given.
+    /// Checks that another node with the same stores could connect to this listener. If `host` is
+    /// given, the certificate of the listener must be valid for it.
     pub fn check_connection(&self, listener: &str, host: Option<&str>) -> Result<(), TrustError> {
         let Some(identity) = self.identity(listener) else {
             return Ok(());
@@ -144,7 +151,7 @@ impl TlsListeners {
         let identity = identity.load_full();
         let now = now(&*self.clock);
 
-        identity.check_mutual_trust(&identity, now)?;
+        check_trusts_itself(&identity, now)?;
         identity.check_revocation(now)?;
         identity
             .check_default_trust(now)
@@ -172,7 +179,9 @@ impl TlsListeners {
 
         for tls in &self.listeners {
             tls.reload_lists(now);
-            tls.reload_stores(config, now);
+            if let Err(why) = tls.reload_stores(config, now) {
+                error!(listener = %tls.listener.name, "keeping the previous key store: {why}");
+            }
         }
     }
 
@@ -195,36 +204,34 @@ impl TlsListeners {
 impl TlsListener {
     /// Applies changed key stores and trust stores. If they are rejected, the previous ones stay in
     /// use.
-    fn reload_stores(&self, config: &EffectiveConfig, now: UnixTime) {
-        let listener = &self.listener.name;
-        let (sources, identity) = match self.load_replacement_to_apply(config, now) {
-            Ok(Some(replacement)) => replacement,
-            Ok(None) => return,
-            Err(why) => {
-                error!(%listener, "keeping the previous key store: {why}");
-                return;
-            }
+    fn reload_stores(&self, config: &EffectiveConfig, now: UnixTime) -> Result<(), ReloadError> {
+        let Some(replacement) = self.load_replacement(config, now)? else {
+            return Ok(());
         };
+        if self.listener.is_controller {
+            self.check_controller_files(&replacement, now)?;
+        }
 
-        let mut current = self.sources.lock();
-        let changed = sources.changed_stores(&current);
-        *current = sources;
-        self.identity.store(Arc::new(identity));
-        drop(current);
+        let mut sources = self.sources.lock();
+        let changed_stores = replacement.sources.changed_stores(&sources);
+        *sources = replacement.sources;
+        self.identity.store(Arc::new(replacement.identity));
+        drop(sources);
 
-        for store in changed {
-            info!(%listener, "{store} reloaded");
+        for store in changed_stores {
+            info!(listener = %self.listener.name, "{store} reloaded");
         }
         self.log_certificates(now);
+        Ok(())
     }
 
-    /// Loads and checks the identity of the listener with these settings, if its stores have
-    /// changed. It has the current revocation lists.
+    /// Loads the stores of `config`, and checks that they may replace the current ones. Returns
+    /// `None` if they have not changed. The new identity keeps the current revocation lists.
     fn load_replacement(
         &self,
         config: &EffectiveConfig,
         now: UnixTime,
-    ) -> Result<Option<(Sources, Identity)>, ReloadError> {
+    ) -> Result<Option<LoadedIdentity>, ReloadError> {
         let running = self.sources.lock().clone();
         let locate = |error| config.locate_tls(&self.listener, error);
         let settings = config
@@ -243,7 +250,8 @@ impl TlsListener {
             .with_reloaded_stores(&sources.settings, &read_bounded)
             .map_err(locate)?;
 
-        // Client certificates would no longer be checked against the operator's authorities.
+        // Without the trust store, client certificates would no longer be checked against the
+        // operator's certificate authorities.
         let removes_trust_store =
             running.settings.truststore.is_some() && sources.settings.truststore.is_none();
         if removes_trust_store && sources.settings.client_auth != ClientAuth::None {
@@ -251,53 +259,48 @@ impl TlsListener {
         }
 
         // Kafka's conditions: the same number of entries and the same subjects, with no alternative
-        // name removed. Other brokers still use the previous stores, so the old and the new ones
-        // must trust each other.
+        // name removed.
         identity.check_replaces(&before, &sources.settings)?;
+
+        // Other brokers still use the previous stores, so the old and the new ones must trust each
+        // other.
         if self.is_inter_broker {
             identity.check_mutual_trust(&before, now)?;
         }
 
-        Ok(Some((sources, identity)))
+        Ok(Some(LoadedIdentity { sources, identity }))
     }
 
-    /// Like [`Self::load_replacement`], with one more check for a controller listener whose files
-    /// were replaced.
+    /// Checks that the replaced files of a controller listener and its current ones trust each
+    /// other. The nodes replace their files at different times, and this node must still connect to
+    /// those that have the old files.
     ///
-    /// The nodes replace their files at different times. If the new certificate authority were
-    /// incompatible with the current one, this node could not connect to those that still have the
-    /// old files. Validation of a configuration change skips this check, because the change may
-    /// concern another listener.
-    fn load_replacement_to_apply(
+    /// [`TlsListeners::check`] omits this check, so that a rejected file does not block a
+    /// configuration change for another listener.
+    fn check_controller_files(
         &self,
-        config: &EffectiveConfig,
+        replacement: &LoadedIdentity,
         now: UnixTime,
-    ) -> Result<Option<(Sources, Identity)>, ReloadError> {
-        let Some((sources, identity)) = self.load_replacement(config, now)? else {
-            return Ok(None);
-        };
+    ) -> Result<(), TrustError> {
+        let current = self.identity.load();
 
-        // Unchanged settings mean that only the files were replaced. If the current stores do not
-        // even trust themselves, as with an expired certificate, the check would only block their
-        // renewal.
-        let before = self.identity.load();
-        if self.listener.is_controller
-            && self.has_settings(&sources.settings)
-            && before.check_mutual_trust(&before, now).is_ok()
-        {
-            identity.check_mutual_trust(&before, now)?;
+        // The check applies only to files that were replaced in place.
+        let has_new_settings = self.sources.lock().settings != replacement.sources.settings;
+        if has_new_settings {
+            return Ok(());
         }
 
-        Ok(Some((sources, identity)))
+        // If the current stores are already unusable, as with an expired certificate, the check
+        // would only block their renewal.
+        if check_trusts_itself(&current, now).is_err() {
+            return Ok(());
+        }
+
+        replacement.identity.check_mutual_trust(&current, now)
     }
 
-    /// Returns whether the current identity was loaded with these settings.
-    fn has_settings(&self, settings: &TlsSettings) -> bool {
-        self.sources.lock().settings == *settings
-    }
-
-    /// Applies changed revocation lists to the current stores. A separate step, so that a damaged
-    /// file delays neither a revocation nor a renewal.
+    /// Applies changed revocation lists to the current stores. Lists and stores are reloaded
+    /// separately, so that a damaged file of one kind does not delay a change of the other.
     fn reload_lists(&self, now: UnixTime) {
         let listener = &self.listener.name;
         let mut sources = self.sources.lock();
@@ -348,7 +351,7 @@ impl TlsListener {
         }
         self.log_expiring_lists(now);
 
-        if let Err(why) = identity.check_mutual_trust(&identity, now)
+        if let Err(why) = check_trusts_itself(&identity, now)
             && self.is_inter_broker
         {
             warn!(%listener, "Apache Kafka would not start with these stores: {why}");
@@ -384,15 +387,17 @@ impl Sources {
     }
 }
 
+/// Checks that two nodes that both have this identity can connect to each other.
+fn check_trusts_itself(identity: &Identity, now: UnixTime) -> Result<(), TrustError> {
+    identity.check_mutual_trust(identity, now)
+}
+
 /// Reads the stores of a listener. An error names the source of the invalid setting.
-fn load(
-    listener: &Listener,
-    config: &EffectiveConfig,
-) -> Result<(Sources, Identity), SettingError> {
+fn load(listener: &Listener, config: &EffectiveConfig) -> Result<LoadedIdentity, SettingError> {
     let locate = |error| config.locate_tls(listener, error);
     let sources = Sources::stamp(config.tls(listener).map_err(locate)?);
     let identity = Identity::load(&sources.settings, &read_bounded).map_err(locate)?;
-    Ok((sources, identity))
+    Ok(LoadedIdentity { sources, identity })
 }
 
 /// Like [`load`], but uses the stores of `file_config` if those of `config` are unusable.
@@ -400,16 +405,16 @@ fn load_or_fall_back(
     listener: &Listener,
     config: &EffectiveConfig,
     file_config: &EffectiveConfig,
-) -> Result<(Sources, Identity), SettingError> {
+) -> Result<LoadedIdentity, SettingError> {
     let why = match load(listener, config) {
         Ok(dynamic) => return Ok(dynamic),
         Err(why) => why,
     };
-    let Ok((sources, identity)) = load(listener, file_config) else {
+    let Ok(fallback) = load(listener, file_config) else {
         return Err(why);
     };
 
-    if !may_fall_back(config.tls(listener).ok(), &sources.settings) {
+    if !is_fallback_safe(config.tls(listener).ok(), &fallback.sources.settings) {
         let problem = format!(
             "{}. The trust store of the configuration file may accept other clients than the \
              dynamic one. To start with it anyway, remove the file of the dynamic one, or set \
@@ -420,39 +425,46 @@ fn load_or_fall_back(
     }
 
     error!("ignored dynamic TLS settings, using those of the configuration file: {why}");
-    Ok((sources, identity))
+    Ok(fallback)
 }
 
-/// Returns whether the stores of the configuration file admit no client that Apache Kafka refuses.
-///
-/// Apache Kafka can read stores that Ottla cannot, so an unreadable dynamic trust store may be in
-/// effect there. But if a dynamic store is missing, Apache Kafka also uses those of the file.
-/// `dynamic` is `None` if the settings are invalid.
-fn may_fall_back(dynamic: Option<TlsSettings>, of_file: &TlsSettings) -> bool {
-    if of_file.client_auth == ClientAuth::None {
+/// Returns whether the `fallback` settings admit only clients that Apache Kafka would admit with
+/// the same configuration. `dynamic` is `None` if the dynamic settings are invalid.
+fn is_fallback_safe(dynamic: Option<TlsSettings>, fallback: &TlsSettings) -> bool {
+    // Without client authentication, the trust store does not select the clients.
+    if fallback.client_auth == ClientAuth::None {
         return true;
     }
     let Some(dynamic) = dynamic else {
         return false;
     };
 
-    // The same trust store admits the same clients. After a missing store, the fallback needs a
-    // trust store in the file, or the authorities of the system would be trusted.
-    let has_same_trust_store = dynamic.truststore == of_file.truststore;
-    let has_missing_store =
-        is_missing(&dynamic.keystore) || dynamic.truststore.as_ref().is_some_and(is_missing);
-    has_same_trust_store || (has_missing_store && of_file.truststore.is_some())
+    // The same trust store admits the same clients.
+    if dynamic.truststore == fallback.truststore {
+        return true;
+    }
+    // Without a trust store, the listener would trust the certificate authorities of the system.
+    if fallback.truststore.is_none() {
+        return false;
+    }
+
+    // Apache Kafka also falls back if a dynamic store is missing. If both exist, it may use them
+    // instead, because it reads more store formats than Ottla.
+    is_missing(&dynamic.keystore) || dynamic.truststore.as_ref().is_some_and(is_missing)
 }
 
-/// Returns whether a store is a file that Apache Kafka would not find either.
+/// Returns whether a store is a file that is certain not to exist.
 fn is_missing(store: &StoreLocation) -> bool {
     let Some(path) = store.path() else {
         return false;
     };
 
-    // Apache Kafka resolves a reference to a config provider in a path.
-    let has_reference = path.to_string_lossy().contains("${");
-    !has_reference && !path.exists()
+    // Apache Kafka replaces `${...}` with a value from a config provider, and the resulting path
+    // may exist.
+    if path.to_string_lossy().contains("${") {
+        return false;
+    }
+    !path.exists()
 }
 
 fn now(clock: &dyn Clock) -> UnixTime {

@@ -14,8 +14,10 @@ use tokio::sync::oneshot;
 use crate::fair_semaphore::{FairPermit, FairSemaphore, Owner};
 
 type Job = Box<dyn FnOnce() + Send>;
-/// The threads without work. A thread ends when its sender is dropped.
-type IdleThreads = Arc<Mutex<Vec<mpsc::Sender<Job>>>>;
+/// The job queue of one thread. The thread ends when the last sender is dropped.
+type ThreadQueue = mpsc::Sender<Job>;
+/// The queues of the threads without work.
+type IdleThreads = Arc<Mutex<Vec<ThreadQueue>>>;
 
 /// A pool with at most one thread for each permit. The threads start on demand.
 pub struct BlockingPermits {
@@ -47,50 +49,43 @@ impl BlockingPermits {
 }
 
 impl BlockingPermit {
-    /// Runs the work on a thread. Returns `None` if it panicked, or if no thread can be started. If
-    /// the caller is dropped, the work continues and keeps its permit until it is finished.
-    /// Otherwise a client that repeatedly sends a request and disconnects could occupy any number
-    /// of threads.
+    /// Runs the work on a thread. Returns `None` if it panicked, or if no thread can be started.
+    ///
+    /// The work keeps the permit until it is finished, even if the caller is dropped. A client that
+    /// repeatedly sends a request and disconnects therefore cannot occupy more threads.
     pub async fn run<T: Send + 'static>(
         self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let (sender, result) = oneshot::channel();
+        let idle_queue = self.idle.lock().pop();
+        let queue = idle_queue.or_else(start_thread)?;
+
+        let runtime = Handle::current();
+        let (result_sender, result) = oneshot::channel();
+        let own_queue = queue.clone();
         let job = move || {
+            let permit = self;
+            let _context = runtime.enter();
             // The send fails if the caller was dropped.
-            let _ = sender.send(work());
+            let _ = result_sender.send(work());
+            permit.release(own_queue);
         };
 
-        self.start(Box::new(job))?;
+        queue.send(Box::new(job)).ok()?;
+        // From here on, only the job keeps the thread alive.
+        drop(queue);
         result.await.ok()
     }
 
-    /// Passes `work` to an idle or a new thread. Returns `None` if there is none.
-    fn start(self, work: Job) -> Option<()> {
-        let idle = self.idle.lock().pop();
-        let thread = idle.or_else(start_thread)?;
-
-        let runtime = Handle::current();
-
-        // The job returns this sender to the idle list. If the work panics, the sender is dropped
-        // with the thread, and a later job starts a new one.
-        let own_sender = thread.clone();
-        let job = move || {
-            // The whole permit moves into the job, so it is held until the work is finished.
-            let permit = self;
-            let _context = runtime.enter();
-            work();
-
-            // The thread becomes idle before the permit is released, so that the next job finds it.
-            permit.idle.lock().push(own_sender);
-        };
-
-        thread.send(Box::new(job)).ok()
+    /// Marks a thread as idle, and then releases the permit, so that its next holder finds the
+    /// thread. A thread whose work has panicked does not get here, and a later job replaces it.
+    fn release(self, queue: ThreadQueue) {
+        self.idle.lock().push(queue);
     }
 }
 
 /// Starts a thread that runs the jobs that it receives.
-fn start_thread() -> Option<mpsc::Sender<Job>> {
+fn start_thread() -> Option<ThreadQueue> {
     let (sender, jobs) = mpsc::channel::<Job>();
     let run_jobs = move || {
         for job in jobs {

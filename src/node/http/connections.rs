@@ -1,17 +1,19 @@
 //! The limit for the number of HTTP connections.
 //!
-//! The console charges each request of a user to a memory *budget* (decision 44). While such a
-//! request runs, its connection is *exempt* from the limit in this file. All other connections
-//! count: idle ones, and those of logins, files, scrapes and probes.
+//! Each connection holds one of a fixed number of slots. If none is free, a new connection is not
+//! refused. It *displaces* (closes) another connection, which is selected in this order:
 //!
-//! At the limit, a new connection is not refused. It *displaces* (closes) a connection of the
-//! network that has the most, so a client can only displace itself and clients with more
-//! connections. Many clients can share an address, so connections without a running request are
-//! closed first, the least recently used one before the others.
+//! 1. It belongs to the network with the most connections, so a client can only displace itself and
+//!    clients with more connections. A network is an IPv4 address or an IPv6 /64 prefix.
+//! 2. It has no running request, if possible, because many clients can share an address.
+//! 3. It is the least recently used one.
 //!
-//! A *network* is the IPv4 address or the IPv6 /64 prefix of a client. A *stream* is a response of
-//! the web console that continues for any time. Large metrics pages have a second, smaller set of
-//! slots with the same rules, which bounds the memory of unsent pages.
+//! The web console limits the requests of its users by a memory budget instead (decision 44). While
+//! such a request runs, its connection is *exempt*: it does not count and is not displaced. A
+//! connection with a streaming response stays exempt until it is closed.
+//!
+//! Large metrics pages have a second, smaller set of slots with the same rules, which bounds the
+//! memory of unsent pages.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -40,14 +42,14 @@ pub struct Connections {
 /// A fixed number of slots, each held by a connection. If none is free, a holder is displaced.
 struct Slots {
     count_max: usize,
-    taken: Mutex<Taken>,
+    holders: Mutex<Holders>,
     /// Notified when a slot becomes free.
     changed: Notify,
 }
 
-/// The slots that are in use.
+/// The connections that hold a slot, by slot id.
 #[derive(Default)]
-struct Taken {
+struct Holders {
     by_id: BTreeMap<u64, Holder>,
     /// Counter for the ids of slots and for the order of their use.
     last_number: u64,
@@ -111,7 +113,7 @@ impl Slots {
     fn new(count_max: usize) -> Arc<Self> {
         Arc::new(Self {
             count_max,
-            taken: Mutex::default(),
+            holders: Mutex::default(),
             changed: Notify::new(),
         })
     }
@@ -132,13 +134,13 @@ impl Slots {
 
     /// Returns the id of a new slot. If none is free, displaces a connection and returns `None`.
     fn try_take(&self, network: IpAddr, close: &Arc<Notify>) -> Option<u64> {
-        let mut taken = self.taken.lock();
-        if taken.counted().count() >= self.count_max {
-            taken.displace();
+        let mut holders = self.holders.lock();
+        if holders.counted().count() >= self.count_max {
+            holders.displace();
             return None;
         }
 
-        let id = taken.next_number();
+        let id = holders.next_number();
         let holder = Holder {
             network,
             last_use: id,
@@ -147,7 +149,7 @@ impl Slots {
             is_closing: false,
             close: close.clone(),
         };
-        taken.by_id.insert(id, holder);
+        holders.by_id.insert(id, holder);
 
         Some(id)
     }
@@ -159,15 +161,9 @@ impl Holder {
     fn is_counted(&self) -> bool {
         !self.is_exempt || self.is_closing
     }
-
-    /// Moves the connection to `position` in the order of use, and ends its exemption.
-    fn record_use(&mut self, position: u64) {
-        self.last_use = position;
-        self.is_exempt = false;
-    }
 }
 
-impl Taken {
+impl Holders {
     fn next_number(&mut self) -> u64 {
         self.last_number += 1;
         self.last_number
@@ -209,19 +205,27 @@ impl Taken {
 }
 
 impl Slot {
-    /// Passes the holder and the next position in the order of use to `change`.
-    fn update(&self, change: impl FnOnce(&mut Holder, u64)) {
-        let mut taken = self.slots.taken.lock();
-        let number = taken.next_number();
-        if let Some(holder) = taken.by_id.get_mut(&self.id) {
-            change(holder, number);
+    fn update(&self, change: impl FnOnce(&mut Holder)) {
+        let mut holders = self.slots.holders.lock();
+        if let Some(holder) = holders.by_id.get_mut(&self.id) {
+            change(holder);
+        }
+    }
+
+    /// Like [`Self::update`], and also makes the holder the most recently used one.
+    fn update_and_mark_used(&self, change: impl FnOnce(&mut Holder)) {
+        let mut holders = self.slots.holders.lock();
+        let last_use = holders.next_number();
+        if let Some(holder) = holders.by_id.get_mut(&self.id) {
+            holder.last_use = last_use;
+            change(holder);
         }
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.slots.taken.lock().by_id.remove(&self.id);
+        self.slots.holders.lock().by_id.remove(&self.id);
         self.slots.changed.notify_waiters();
     }
 }
@@ -231,23 +235,23 @@ impl Connection {
     /// proxy's client.
     pub fn record_request(&self, network: IpAddr) {
         self.has_sent_request.store(true, Ordering::Relaxed);
-        self.slot.update(|holder, number| {
+        self.slot.update_and_mark_used(|holder| {
             holder.network = network;
-            holder.record_use(number);
+            holder.is_exempt = false;
         });
     }
 
     /// Marks a request as running until the guard is dropped. Its body must have arrived, because a
     /// client can delay that at no cost.
     pub fn start_request(self: &Arc<Self>) -> Running {
-        self.slot.update(|holder, _| holder.running += 1);
+        self.slot.update(|holder| holder.running += 1);
         Running(self.clone())
     }
 
     /// Exempts the connection from the limit until the guard is dropped, for a request that the
     /// budget has admitted.
     pub fn exempt(&self) -> Exemption<'_> {
-        self.slot.update(|holder, _| holder.is_exempt = true);
+        self.slot.update(|holder| holder.is_exempt = true);
         Exemption(self)
     }
 
@@ -312,7 +316,7 @@ pub struct Running(Arc<Connection>);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.slot.update(|holder, _| holder.running -= 1);
+        self.0.slot.update(|holder| holder.running -= 1);
     }
 }
 
@@ -322,10 +326,11 @@ pub struct Exemption<'a>(&'a Connection);
 impl Drop for Exemption<'_> {
     fn drop(&mut self) {
         let Self(connection) = self;
+        // A connection with a streaming response stays exempt.
         if !connection.is_streaming() {
             connection
                 .slot
-                .update(|holder, number| holder.record_use(number));
+                .update_and_mark_used(|holder| holder.is_exempt = false);
         }
     }
 }

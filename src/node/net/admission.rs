@@ -15,6 +15,10 @@
 //! as it can after the setting is lowered. `connection_eviction` then selects connections to close.
 //! Exceeding the limit of a single listener does not close connections.
 //!
+//! `Admission` holds the configured limits. A `ConnectionLimiter` enforces them, and returns a
+//! `ConnectionPermit` for each admitted connection. `ConnectionCounts` has the two limiters of a
+//! node: one for the broker listeners, and one for the controller listeners.
+//!
 //! Rates are measured over sliding *sample windows*, like Kafka's quotas. The *login* of a
 //! connection is its TLS handshake and its SASL authentication.
 
@@ -33,6 +37,11 @@ use tokio::time::{Instant, sleep};
 
 use super::connection_eviction::{ConnectionActivity, OpenConnections};
 use super::disconnect_log::DisconnectLog;
+
+/// Minimum time before a connection above the rate of its address is closed. Kafka's acceptor
+/// closes such connections after its poll of this duration, which slows down a client that
+/// reconnects at once.
+const REJECTION_DELAY_MIN: Duration = Duration::from_millis(500);
 
 /// Connection limits. They can change at runtime.
 #[derive(Clone, Debug, PartialEq)]
@@ -144,7 +153,7 @@ enum Decision {
 
 /// Counts the connections of a group of listeners, and admits or rejects new ones.
 #[derive(Debug)]
-pub struct ConnectionCount {
+pub struct ConnectionLimiter {
     admission: ArcSwap<Admission>,
     ip_rates: ArcSwap<IpRates>,
 
@@ -182,6 +191,76 @@ impl Counters {
         self.open_by_listener.get(listener).copied().unwrap_or(0)
     }
 
+    fn ip_open(&self, ip: IpAddr) -> usize {
+        self.open_by_ip.get(&ip).copied().unwrap_or(0)
+    }
+
+    /// Counts a connection as open.
+    fn add_connection(
+        &mut self,
+        listener: &str,
+        ip: IpAddr,
+        is_protected: bool,
+    ) -> Arc<ConnectionActivity> {
+        self.open += 1;
+        *self.accepted.entry(listener.to_owned()).or_default() += 1;
+        *self.open_by_ip.entry(ip).or_default() += 1;
+        *self
+            .open_by_listener
+            .entry(listener.to_owned())
+            .or_default() += 1;
+
+        self.connections.add(is_protected)
+    }
+
+    /// Stops counting a connection as open.
+    fn remove_connection(&mut self, listener: &str, ip: IpAddr, activity: &ConnectionActivity) {
+        self.open = self.open.saturating_sub(1);
+        self.connections.remove(activity);
+        if let Some(listener_open) = self.open_by_listener.get_mut(listener) {
+            *listener_open = listener_open.saturating_sub(1);
+        }
+
+        // Addresses without connections are removed, so that the map does not grow forever.
+        let ip_open = self.ip_open(ip);
+        if ip_open > 1 {
+            self.open_by_ip.insert(ip, ip_open - 1);
+        } else {
+            self.open_by_ip.remove(&ip);
+        }
+    }
+
+    /// Records a new connection in the rates of all listeners and of its own. Returns the delay
+    /// that `max.connection.creation.rate` requires.
+    fn record_attempt(&mut self, admission: &Admission, listener: &str, now_ms: i64) -> Duration {
+        let windows = admission.windows;
+
+        let mut total_wait_ms = 0;
+        if !admission.is_protected(listener) {
+            self.rate.record(windows, 1.0, now_ms);
+            total_wait_ms = self
+                .rate
+                .wait_ms(windows, admission.all.creation_rate_max, now_ms);
+        }
+
+        let listener_rate_max = admission.listener_limits(listener).creation_rate_max;
+        let listener_rate = self.listener_rate(listener);
+        listener_rate.record(windows, 1.0, now_ms);
+        let listener_wait_ms = listener_rate.wait_ms(windows, listener_rate_max, now_ms);
+
+        // Both rates must be met, so the longer delay applies.
+        at_most_one_window(windows, total_wait_ms.max(listener_wait_ms))
+    }
+
+    /// Removes a connection from the rates to which [`Self::record_attempt`] has added it.
+    fn undo_attempt(&mut self, admission: &Admission, listener: &str, now_ms: i64) {
+        let windows = admission.windows;
+        self.listener_rate(listener).record(windows, -1.0, now_ms);
+        if !admission.is_protected(listener) {
+            self.rate.record(windows, -1.0, now_ms);
+        }
+    }
+
     fn listener_rate(&mut self, listener: &str) -> &mut WindowedRate {
         self.rate_by_listener
             .entry(listener.to_owned())
@@ -201,20 +280,20 @@ pub struct ListenerStats {
 /// Kafka.
 #[derive(Clone, Debug)]
 pub struct ConnectionCounts {
-    brokers: Arc<ConnectionCount>,
-    controllers: Arc<ConnectionCount>,
+    brokers: Arc<ConnectionLimiter>,
+    controllers: Arc<ConnectionLimiter>,
 }
 
 impl ConnectionCounts {
     pub fn new(admission: &Admission) -> Self {
         Self {
-            brokers: Arc::new(ConnectionCount::new(admission.clone())),
-            controllers: Arc::new(ConnectionCount::new(admission.for_controllers())),
+            brokers: Arc::new(ConnectionLimiter::new(admission.clone())),
+            controllers: Arc::new(ConnectionLimiter::new(admission.for_controllers())),
         }
     }
 
-    /// Returns the count that includes this listener.
-    pub fn of(&self, listener: &Listener) -> &Arc<ConnectionCount> {
+    /// Returns the limiter of this listener.
+    pub fn of(&self, listener: &Listener) -> &Arc<ConnectionLimiter> {
         if listener.is_controller {
             &self.controllers
         } else {
@@ -222,7 +301,7 @@ impl ConnectionCounts {
         }
     }
 
-    fn all(&self) -> [&ConnectionCount; 2] {
+    fn all(&self) -> [&ConnectionLimiter; 2] {
         [&self.brokers, &self.controllers]
     }
 
@@ -233,8 +312,8 @@ impl ConnectionCounts {
     }
 
     pub fn set_ip_rates(&self, rates: &Arc<IpRates>) {
-        for count in self.all() {
-            count.set_ip_rates(rates.clone());
+        for limiter in self.all() {
+            limiter.set_ip_rates(rates.clone());
         }
     }
 
@@ -242,14 +321,14 @@ impl ConnectionCounts {
     /// names. Does nothing if the quotas have changed during the lookup, because `rates` is then
     /// outdated.
     pub fn refine_ip_rates(&self, before: &Arc<IpRates>, rates: &Arc<IpRates>) {
-        for count in self.all() {
-            count.refine_ip_rates(before, rates.clone());
+        for limiter in self.all() {
+            limiter.refine_ip_rates(before, rates.clone());
         }
     }
 
     /// Number of open connections.
     pub fn open(&self) -> usize {
-        self.all().iter().map(|count| count.open()).sum()
+        self.all().iter().map(|limiter| limiter.open()).sum()
     }
 
     pub fn stats(&self, listener: &Listener) -> ListenerStats {
@@ -267,7 +346,7 @@ impl ConnectionCounts {
 /// Counts as one open connection until it is dropped.
 #[derive(Debug)]
 pub struct ConnectionPermit {
-    count: Arc<ConnectionCount>,
+    limiter: Arc<ConnectionLimiter>,
     listener: Arc<Listener>,
     ip: IpAddr,
     pub activity: Arc<ConnectionActivity>,
@@ -277,34 +356,22 @@ impl ConnectionPermit {
     /// Records that the TLS handshake and the SASL authentication are complete, as far as the
     /// listener requires them.
     pub fn record_login(&self) {
-        let mut counters = self.count.counters.lock();
+        let mut counters = self.limiter.counters.lock();
         counters.connections.record_login(&self.activity);
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut counters = self.count.counters.lock();
-        counters.open = counters.open.saturating_sub(1);
-        counters.connections.remove(&self.activity);
-        if let Some(listener_open) = counters.open_by_listener.get_mut(&self.listener.name) {
-            *listener_open = listener_open.saturating_sub(1);
-        }
-
-        // Addresses without connections are removed, so that the map does not grow forever.
-        let ip_open = counters.open_by_ip.get(&self.ip).copied().unwrap_or(0);
-        if ip_open > 1 {
-            counters.open_by_ip.insert(self.ip, ip_open - 1);
-        } else {
-            counters.open_by_ip.remove(&self.ip);
-        }
+        let mut counters = self.limiter.counters.lock();
+        counters.remove_connection(&self.listener.name, self.ip, &self.activity);
         drop(counters);
 
-        self.count.freed.notify_waiters();
+        self.limiter.freed.notify_waiters();
     }
 }
 
-impl ConnectionCount {
+impl ConnectionLimiter {
     fn new(admission: Admission) -> Self {
         Self {
             admission: ArcSwap::from_pointee(admission),
@@ -433,7 +500,7 @@ impl ConnectionCount {
         activity: Arc<ConnectionActivity>,
     ) -> ConnectionPermit {
         let permit = ConnectionPermit {
-            count: self.clone(),
+            limiter: self.clone(),
             listener: listener.clone(),
             ip,
             activity,
@@ -454,23 +521,9 @@ impl ConnectionCount {
     fn record_attempt(&self, listener: &str) -> Duration {
         let admission = self.admission.load();
         let now_ms = self.now_ms();
-        let windows = admission.windows;
-        let record = |rate: &mut WindowedRate, limits: ListenerAdmission| {
-            rate.record(windows, 1.0, now_ms);
-            rate.wait_ms(windows, limits.creation_rate_max, now_ms)
-        };
-
-        let mut counters = self.counters.lock();
-        let total_wait_ms = if admission.is_protected(listener) {
-            0
-        } else {
-            record(&mut counters.rate, admission.all)
-        };
-        let listener_limits = admission.listener_limits(listener);
-        let listener_wait_ms = record(counters.listener_rate(listener), listener_limits);
-
-        // Both rates must be met, so the longer delay applies.
-        at_most_one_window(windows, total_wait_ms.max(listener_wait_ms))
+        self.counters
+            .lock()
+            .record_attempt(&admission, listener, now_ms)
     }
 
     /// Counts a connection as open if all limits allow it.
@@ -486,26 +539,18 @@ impl ConnectionCount {
             return Decision::Full;
         }
 
-        if let Some(delay) = self.throttle_ip(&mut counters, &admission, listener, ip) {
+        let rejection_delay = self.throttle_ip(&mut counters, &admission, listener, ip);
+        if let Some(delay) = rejection_delay {
             return Decision::Rejected(AdmissionError::TooOften(delay));
         }
 
-        let ip_open = counters.open_by_ip.get(&ip).copied().unwrap_or(0);
         let ip_open_max = admission.ip_connections_max(ip);
-        if ip_open >= ip_open_max {
+        if counters.ip_open(ip) >= ip_open_max {
             let reason = format!("max.connections.per.ip is {ip_open_max}");
             return Decision::Rejected(AdmissionError::TooMany(reason));
         }
 
-        counters.open += 1;
-        *counters.accepted.entry(listener.to_owned()).or_default() += 1;
-        counters.open_by_ip.insert(ip, ip_open + 1);
-        counters
-            .open_by_listener
-            .insert(listener.to_owned(), listener_open + 1);
-
-        let activity = counters.connections.add(is_protected);
-        Decision::Admitted(activity)
+        Decision::Admitted(counters.add_connection(listener, ip, is_protected))
     }
 
     /// Records a new connection in the rate of its address. If that exceeds the quota, returns the
@@ -532,24 +577,13 @@ impl ConnectionCount {
             return None;
         }
 
-        // The connection is rejected, so it does not count towards any rate. Recording -1 undoes
-        // the entry above and those of `record_attempt`.
+        // The connection is rejected, so it does not count towards any rate.
         ip_rate.record(windows, -1.0, now_ms);
-        counters
-            .listener_rate(listener)
-            .record(windows, -1.0, now_ms);
-        if !admission.is_protected(listener) {
-            counters.rate.record(windows, -1.0, now_ms);
-        }
+        counters.undo_attempt(admission, listener, now_ms);
 
         Some(at_most_one_window(windows, wait_ms).max(REJECTION_DELAY_MIN))
     }
 }
-
-/// Minimum time before a connection above the rate of its address is closed. Kafka's acceptor
-/// closes such connections after its poll of this duration, which slows down a client that
-/// reconnects at once.
-const REJECTION_DELAY_MIN: Duration = Duration::from_millis(500);
 
 /// Limits a delay to one sample window, so that a burst of connections cannot stall a listener or
 /// keep a rejected socket open for long.
@@ -581,47 +615,47 @@ mod tests {
         })
     }
 
-    fn most(connections_max: usize) -> ListenerAdmission {
+    fn at_most(connections_max: usize) -> ListenerAdmission {
         ListenerAdmission {
             connections_max,
             ..ListenerAdmission::default()
         }
     }
 
-    fn count(admission: Admission) -> Arc<ConnectionCount> {
-        Arc::new(ConnectionCount::new(admission))
+    fn new_limiter(admission: Admission) -> Arc<ConnectionLimiter> {
+        Arc::new(ConnectionLimiter::new(admission))
     }
 
     /// The immediate result, or `None` if the connection has to wait.
-    fn now(
-        count: &Arc<ConnectionCount>,
+    fn admit_now(
+        limiter: &Arc<ConnectionLimiter>,
         name: &str,
         ip: IpAddr,
     ) -> Option<Result<ConnectionPermit, AdmissionError>> {
-        count.admit(&listener(name), ip).now_or_never()
+        limiter.admit(&listener(name), ip).now_or_never()
     }
 
     #[tokio::test]
     async fn a_full_listener_waits_and_a_full_address_is_refused() {
-        let count = count(Admission {
-            all: most(3),
+        let limiter = new_limiter(Admission {
+            all: at_most(3),
             connections_per_ip_max: 2,
             ..Admission::default()
         });
 
-        let first = now(&count, "A", ONE).unwrap().unwrap();
-        let _second = now(&count, "A", ONE).unwrap().unwrap();
+        let first = admit_now(&limiter, "A", ONE).unwrap().unwrap();
+        let _second = admit_now(&limiter, "A", ONE).unwrap().unwrap();
         assert!(matches!(
-            now(&count, "A", ONE),
+            admit_now(&limiter, "A", ONE),
             Some(Err(AdmissionError::TooMany(_)))
         ));
 
-        let _third = now(&count, "A", TWO).unwrap().unwrap();
-        assert!(now(&count, "A", TWO).is_none());
+        let _third = admit_now(&limiter, "A", TWO).unwrap().unwrap();
+        assert!(admit_now(&limiter, "A", TWO).is_none());
 
         let waiting = tokio::spawn({
-            let count = count.clone();
-            async move { count.admit(&listener("A"), TWO).await.map(drop) }
+            let limiter = limiter.clone();
+            async move { limiter.admit(&listener("A"), TWO).await.map(drop) }
         });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
@@ -629,47 +663,47 @@ mod tests {
         drop(first);
         assert_eq!(waiting.await.unwrap(), Ok(()));
 
-        count.set_admission(Admission {
-            all: most(2),
+        limiter.set_admission(Admission {
+            all: at_most(2),
             ..Admission::default()
         });
-        assert!(now(&count, "A", ONE).is_none());
-        assert_eq!(count.open(), 2);
+        assert!(admit_now(&limiter, "A", ONE).is_none());
+        assert_eq!(limiter.open(), 2);
     }
 
     #[tokio::test]
     async fn listeners_have_their_own_limits_and_brokers_are_exempt() {
-        let count = count(Admission {
-            all: most(2),
+        let limiter = new_limiter(Admission {
+            all: at_most(2),
             listeners: HashMap::from([
-                ("SMALL".to_owned(), most(1)),
-                ("BROKERS".to_owned(), most(3)),
+                ("SMALL".to_owned(), at_most(1)),
+                ("BROKERS".to_owned(), at_most(3)),
             ]),
             protected_listener: Some("BROKERS".to_owned()),
             ..Admission::default()
         });
 
-        let _small = now(&count, "SMALL", ONE).unwrap().unwrap();
-        assert!(now(&count, "SMALL", ONE).is_none());
+        let _small = admit_now(&limiter, "SMALL", ONE).unwrap().unwrap();
+        assert!(admit_now(&limiter, "SMALL", ONE).is_none());
 
-        let _other = now(&count, "OTHER", ONE).unwrap().unwrap();
-        assert!(now(&count, "OTHER", ONE).is_none());
+        let _other = admit_now(&limiter, "OTHER", ONE).unwrap().unwrap();
+        assert!(admit_now(&limiter, "OTHER", ONE).is_none());
 
-        let _broker = now(&count, "BROKERS", ONE).unwrap().unwrap();
-        assert_eq!(count.open(), 3);
+        let _broker = admit_now(&limiter, "BROKERS", ONE).unwrap().unwrap();
+        assert_eq!(limiter.open(), 3);
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_longest_idle_client_is_closed_but_no_broker() {
         let limited = |connections_max: usize| Admission {
-            all: most(connections_max),
+            all: at_most(connections_max),
             protected_listener: Some("BROKERS".to_owned()),
             ..Admission::default()
         };
-        let count = count(limited(4));
+        let limiter = new_limiter(limited(4));
         let mut permits = Vec::new();
         for name in ["BROKERS", "A", "A", "A"] {
-            permits.push(now(&count, name, ONE).unwrap().unwrap());
+            permits.push(admit_now(&limiter, name, ONE).unwrap().unwrap());
             sleep(Duration::from_secs(1)).await;
         }
 
@@ -677,26 +711,26 @@ mod tests {
         let has_to_leave =
             |index: usize| permits[index].activity.eviction().now_or_never().is_some();
 
-        count.set_admission(limited(3));
+        limiter.set_admission(limited(3));
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, false]);
 
         // The idle connection is already closing, so no other connection is closed in its place.
-        count.set_admission(limited(3));
+        limiter.set_admission(limited(3));
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, false]);
 
-        let _broker = now(&count, "BROKERS", ONE).unwrap().unwrap();
+        let _broker = admit_now(&limiter, "BROKERS", ONE).unwrap().unwrap();
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, false, true, true]);
 
-        count.set_admission(limited(0));
+        limiter.set_admission(limited(0));
         assert_eq!([0, 1, 2, 3].map(has_to_leave), [false, true, true, true]);
 
         drop(permits);
-        assert_eq!(count.open(), 1);
+        assert_eq!(limiter.open(), 1);
     }
 
     #[tokio::test]
     async fn connection_rates_are_limited_per_listener_and_address() {
-        let count = count(Admission {
+        let limiter = new_limiter(Admission {
             all: ListenerAdmission {
                 creation_rate_max: 2.0,
                 ..ListenerAdmission::default()
@@ -705,48 +739,48 @@ mod tests {
             ..Admission::default()
         });
         for _ in 0..2 {
-            assert!(now(&count, "A", ONE).unwrap().is_ok());
+            assert!(admit_now(&limiter, "A", ONE).unwrap().is_ok());
         }
-        assert!(now(&count, "A", ONE).is_none());
+        assert!(admit_now(&limiter, "A", ONE).is_none());
 
-        let count = self::count(Admission {
+        let limiter = new_limiter(Admission {
             windows: Windows::new(2, 1),
             ..Admission::default()
         });
-        count.set_ip_rates(Arc::new(IpRates {
+        limiter.set_ip_rates(Arc::new(IpRates {
             by_ip: HashMap::from([(TWO, 100.0)]),
             others: Some(1.0),
         }));
 
-        assert!(now(&count, "A", ONE).unwrap().is_ok());
-        let Some(Err(AdmissionError::TooOften(wait))) = now(&count, "A", ONE) else {
+        assert!(admit_now(&limiter, "A", ONE).unwrap().is_ok());
+        let Some(Err(AdmissionError::TooOften(wait))) = admit_now(&limiter, "A", ONE) else {
             panic!("the second one in a second");
         };
         assert!(wait > Duration::from_millis(500) && wait <= Duration::from_secs(1));
 
         for _ in 0..5 {
-            assert!(now(&count, "A", TWO).unwrap().is_ok());
+            assert!(admit_now(&limiter, "A", TWO).unwrap().is_ok());
         }
 
-        let rejected = (0..10_000).find_map(|_| now(&count, "A", TWO).unwrap().err());
+        let rejected = (0..10_000).find_map(|_| admit_now(&limiter, "A", TWO).unwrap().err());
         let Some(AdmissionError::TooOften(wait)) = rejected else {
             panic!("the rate of the address is not limited");
         };
         assert!(wait >= Duration::from_millis(500));
 
-        let before = count.ip_rates.load_full();
-        count.set_ip_rates(Arc::default());
-        count.refine_ip_rates(&before, before.clone());
-        assert!(now(&count, "A", ONE).unwrap().is_ok());
+        let before = limiter.ip_rates.load_full();
+        limiter.set_ip_rates(Arc::default());
+        limiter.refine_ip_rates(&before, before.clone());
+        assert!(admit_now(&limiter, "A", ONE).unwrap().is_ok());
     }
 
     #[tokio::test]
     async fn idle_connections_do_not_use_up_the_open_files() {
-        let count = count(Admission {
+        let limiter = new_limiter(Admission {
             open_connections_max: 2,
             ..Admission::default()
         });
-        let permits = [0; 3].map(|_| now(&count, "A", ONE).unwrap().unwrap());
+        let permits = [0; 3].map(|_| admit_now(&limiter, "A", ONE).unwrap().unwrap());
 
         let leaving = permits
             .iter()
@@ -756,16 +790,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_new_connection_replaces_one_idle_connection() {
-        let count = count(Admission {
+        let limiter = new_limiter(Admission {
             open_connections_max: 2,
             ..Admission::default()
         });
-        let [busy, mut idle] = [0; 2].map(|_| now(&count, "A", ONE).unwrap().unwrap());
+        let [busy, mut idle] = [0; 2].map(|_| admit_now(&limiter, "A", ONE).unwrap().unwrap());
 
         for _ in 0..3 {
             sleep(Duration::from_secs(1)).await;
             busy.activity.record_request(Instant::now());
-            let new = now(&count, "A", ONE).unwrap().unwrap();
+            let new = admit_now(&limiter, "A", ONE).unwrap().unwrap();
 
             let has_to_leave = [&busy, &idle, &new]
                 .map(|permit| permit.activity.eviction().now_or_never().is_some());
@@ -774,16 +808,20 @@ mod tests {
         }
     }
 
-    fn with_sasl(count: &Arc<ConnectionCount>, name: &str) -> ConnectionPermit {
+    fn with_sasl(limiter: &Arc<ConnectionLimiter>, name: &str) -> ConnectionPermit {
         let listener = Arc::new(Listener {
             protocol: SecurityProtocol::SaslPlaintext,
             ..Listener::clone(&listener(name))
         });
-        count.admit(&listener, ONE).now_or_never().unwrap().unwrap()
+        limiter
+            .admit(&listener, ONE)
+            .now_or_never()
+            .unwrap()
+            .unwrap()
     }
 
-    fn authenticated(count: &Arc<ConnectionCount>, name: &str) -> ConnectionPermit {
-        let permit = with_sasl(count, name);
+    fn authenticated(limiter: &Arc<ConnectionLimiter>, name: &str) -> ConnectionPermit {
+        let permit = with_sasl(limiter, name);
         permit.record_login();
         permit
     }
@@ -795,15 +833,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn unauthenticated_connections_do_not_displace_authenticated_ones() {
         for name in ["A", "BROKERS"] {
-            let count = count(Admission {
+            let limiter = new_limiter(Admission {
                 open_connections_max: 100,
                 protected_listener: Some("BROKERS".to_owned()),
                 ..Admission::default()
             });
-            let idle = [0; 20].map(|_| authenticated(&count, name));
+            let idle = [0; 20].map(|_| authenticated(&limiter, name));
             sleep(Duration::from_secs(1)).await;
 
-            let silent = [0; 200].map(|_| with_sasl(&count, name));
+            let silent = [0; 200].map(|_| with_sasl(&limiter, name));
 
             assert!(!idle.iter().any(is_evicted));
             assert!(silent[..120].iter().all(is_evicted));
@@ -813,32 +851,32 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn new_clients_have_time_to_authenticate_at_the_limit() {
-        let count = count(Admission {
+        let limiter = new_limiter(Admission {
             open_connections_max: 4,
             ..Admission::default()
         });
-        let idle = [0; 4].map(|_| authenticated(&count, "A"));
+        let idle = [0; 4].map(|_| authenticated(&limiter, "A"));
 
-        let new = [0; 2].map(|_| with_sasl(&count, "A"));
+        let new = [0; 2].map(|_| with_sasl(&limiter, "A"));
         assert_eq!(idle.each_ref().map(is_evicted), [true, true, false, false]);
         assert_eq!(new.each_ref().map(is_evicted), [false, false]);
 
         sleep(Duration::from_secs(10)).await;
-        let _later = with_sasl(&count, "A");
+        let _later = with_sasl(&limiter, "A");
         assert_eq!(idle.each_ref().map(is_evicted), [true, true, false, false]);
         assert_eq!(new.each_ref().map(is_evicted), [true, false]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_flood_on_a_client_listener_does_not_interrupt_the_login_of_a_broker() {
-        let count = count(Admission {
+        let limiter = new_limiter(Admission {
             open_connections_max: 100,
             protected_listener: Some("BROKERS".to_owned()),
             ..Admission::default()
         });
-        let broker = with_sasl(&count, "BROKERS");
+        let broker = with_sasl(&limiter, "BROKERS");
 
-        let silent = [0; 200].map(|_| with_sasl(&count, "A"));
+        let silent = [0; 200].map(|_| with_sasl(&limiter, "A"));
 
         assert!(!is_evicted(&broker) && is_evicted(&silent[0]));
     }

@@ -53,17 +53,11 @@ impl Default for BufferPool {
 
 impl BufferPool {
     pub fn new(limits: &NetLimits) -> Self {
-        // Each core gets its own list if the memory allows that many full lists. `PerCore` creates
-        // at least one, even if `lists_max` is 0.
-        let free_bytes_max =
-            limits.all_request_bytes_max.unwrap_or(usize::MAX) / REQUEST_MEMORY_DIVISOR;
-        let lists_max = free_bytes_max / FREE_BYTES_MAX;
         let requests = limits.all_request_bytes_max.map(RequestMemory::new);
-
         Self {
             requests: requests.map(Arc::new),
             unsent: Arc::new(UnsentResponses::new(limits.all_unsent_bytes_max)),
-            free: PerCore::new(cores().min(lists_max), Mutex::default),
+            free: PerCore::new(free_list_count(limits), Mutex::default),
         }
     }
 
@@ -79,20 +73,12 @@ impl BufferPool {
         buffer
     }
 
-    /// Returns a buffer to the pool, or frees it if its size is unsuitable or the pool is full. If
-    /// a frame (a received request) still refers to its memory, the buffer is handed back to the
-    /// caller.
+    /// Puts a buffer into the pool, or frees it if its size is unsuitable or the pool is full.
+    ///
+    /// Neither is possible while a frame (a received request) still refers to its memory. Only in
+    /// that case, the buffer is returned to the caller.
     pub fn recycle(&self, mut buffer: BytesMut) -> Option<BytesMut> {
-        buffer.clear();
-        // `BytesMut` cannot be asked directly whether a frame that was split off still shares its
-        // allocation. `try_reclaim` reveals it: a request for more than the current capacity needs
-        // the consumed space at the front, which can only be reused if the allocation is not
-        // shared. Consuming one byte first ensures that there is such space.
-        if buffer.capacity() > 0 {
-            buffer.put_u8(0);
-            buffer.advance(1);
-        }
-        let is_reclaimed = buffer.try_reclaim(buffer.capacity() + 1);
+        let is_reclaimed = clear_and_reclaim(&mut buffer);
         if !is_reclaimed {
             return Some(buffer);
         }
@@ -106,6 +92,29 @@ impl BufferPool {
         }
         None
     }
+}
+
+/// Returns the number of free lists: one for each core, if the memory allows that many full lists.
+/// The result can be 0, for which `PerCore` creates one list.
+fn free_list_count(limits: &NetLimits) -> usize {
+    let request_bytes_max = limits.all_request_bytes_max.unwrap_or(usize::MAX);
+    let all_free_bytes_max = request_bytes_max / REQUEST_MEMORY_DIVISOR;
+    cores().min(all_free_bytes_max / FREE_BYTES_MAX)
+}
+
+/// Empties the buffer, and extends it to its whole allocation again. Returns false if a frame that
+/// was split off still shares the allocation.
+fn clear_and_reclaim(buffer: &mut BytesMut) -> bool {
+    buffer.clear();
+
+    // `BytesMut` has no method that tells whether its allocation is shared. But only an unshared
+    // buffer can reuse the space before its start. So ensure that there is one byte of such space,
+    // and then request a capacity that needs this byte.
+    if buffer.capacity() > 0 {
+        buffer.put_u8(0);
+        buffer.advance(1);
+    }
+    buffer.try_reclaim(buffer.capacity() + 1)
 }
 
 #[cfg(test)]

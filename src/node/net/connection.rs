@@ -1,15 +1,22 @@
 //! A connection: one task that reads requests, starts them in order, and writes the responses in
 //! order.
 //!
-//! Apache Kafka handles one request of a connection at a time. Here, Produce and Fetch requests may
-//! *overlap*: they start while earlier requests are still in flight. Any other request is *blocked*
-//! until all earlier requests are complete, and then runs alone. The service marks a request that
-//! must run alone as *exclusive*.
-//!
 //! ```text
 //! socket -> Inbound -> Service::call -> InFlight -> Outbound -> socket
 //!           (frames)                    (futures)   (encoded responses)
 //! ```
+//!
+//! The task is an event loop. Each iteration handles one `Event`, such as a readable socket or a
+//! completed response, and then starts the buffered requests. That second step is a *turn*.
+//!
+//! # Order of requests
+//!
+//! Apache Kafka handles one request of a connection at a time. Here, Produce and Fetch requests may
+//! *overlap*: they start while earlier requests are still in flight. Any other request is *blocked*
+//! until all earlier requests are complete. The service marks a request as *exclusive* if the
+//! requests after it must wait too.
+//!
+//! # Backpressure
 //!
 //! The connection stops starting requests, and stops reading its socket, in these cases:
 //!
@@ -17,16 +24,14 @@
 //!   does not read its responses therefore occupies a limited amount of memory.
 //! - The connection is *muted*: a response has demanded a pause, for example to enforce a quota.
 //!
-//! A client is *slow* if it holds request memory while it takes long to send a request or reads no
+//! # Memory
+//!
+//! Large requests take memory from `queued.max.request.bytes`, which all connections share. A
+//! client is *slow* if it holds such memory while it takes long to send a request or reads no
 //! responses. Its connection is closed only if other requests wait for that memory.
 //!
-//! *Request memory* is the budget `queued.max.request.bytes`, which all connections share; a
-//! *claim* is one share of such a budget. Until its *login* (the SASL authentication) is complete,
-//! a connection uses a separate budget and a lower frame size limit. A connection is *evicted* when
-//! a limit for all connections selects it to be closed.
-//!
-//! A response can contain *file ranges* of log segments. A range that is not in the page cache is
-//! *loaded* on a blocking thread before it is sent.
+//! Until its *login* (the SASL authentication) is complete, a connection uses a separate memory
+//! limit and a lower limit for the size of a request.
 
 use std::convert::Infallible;
 use std::future::{poll_fn, ready};
@@ -106,18 +111,31 @@ impl Closed {
     }
 }
 
+/// The parts of the server that all connections use.
+pub struct ServerContext {
+    pub service: Arc<dyn Service>,
+    pub limits: Arc<NetLimits>,
+    pub buffers: Arc<BufferPool>,
+    /// Becomes true when the server shuts down.
+    pub stop: watch::Receiver<bool>,
+}
+
 /// Serves a connection until it closes, and returns the reason.
 ///
 /// `claim` counts the memory of the connection until the client has authenticated.
 pub async fn serve<T: Transport>(
     transport: T,
     info: Arc<ConnectionInfo>,
-    service: Arc<dyn Service>,
-    limits: Arc<NetLimits>,
-    buffers: Arc<BufferPool>,
-    (permit, claim): (&ConnectionPermit, LoginClaim),
-    stop: watch::Receiver<bool>,
+    permit: &ConnectionPermit,
+    claim: LoginClaim,
+    server: ServerContext,
 ) -> Closed {
+    let ServerContext {
+        service,
+        limits,
+        buffers,
+        stop,
+    } = server;
     let now = Instant::now();
     let unsent = Unsent::new(buffers.unsent.clone());
 
@@ -148,8 +166,7 @@ pub async fn serve<T: Transport>(
         frame_started: None,
         write_stalled: None,
         memory_checked: now,
-        muted_until: None,
-        is_muted_until_written: false,
+        mute: Mute::default(),
         loading: None,
     };
 
@@ -160,15 +177,11 @@ pub async fn serve<T: Transport>(
     closed
 }
 
-/// Creates the reason for closing a slow connection from the time limit that it has exceeded.
-type CloseReason = fn(Duration) -> Closed;
-
 /// Task that runs [`Transport::load`].
 type LoadTask = BlockingTask<io::Result<Option<Bytes>>>;
 
-/// After this time, a connection with further pipelined requests lets the other tasks of its thread
-/// run.
-const ITERATION_MAX: Duration = Duration::from_millis(1);
+/// Maximum duration of a turn. Afterwards, the other tasks of the thread may run.
+const TURN_MAX: Duration = Duration::from_millis(1);
 
 /// Interval at which a slow connection checks whether its memory is needed.
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -192,6 +205,7 @@ struct Connection<'a, T> {
     /// The request that was started last is exclusive: the next request is blocked until nothing is
     /// in flight, even if it could otherwise overlap.
     is_exclusive: bool,
+    mute: Mute,
     /// The share of `outbound` in the memory limit for unsent responses.
     unsent: Unsent,
     /// Task that loads the next file range to send into the page cache.
@@ -205,14 +219,13 @@ struct Connection<'a, T> {
     write_stalled: Option<Instant>,
     /// When the connection last checked whether other requests wait for its memory.
     memory_checked: Instant,
-
-    /// End of the throttle time. No request starts before it.
-    muted_until: Option<Instant>,
-    /// No request starts until the socket has accepted all queued responses.
-    is_muted_until_written: bool,
 }
 
 /// Source of the next request of a connection.
+///
+/// A turn begins by changing `Reading` to `Buffered`. It ends in `Reading` if the buffer has no
+/// further request, in `Blocked` if the next request must wait, and in `Buffered` if a limit was
+/// reached first. A response can change any state to `Closing`, which is final.
 enum Intake {
     /// All complete frames have been started. The next one comes from the socket.
     Reading,
@@ -235,13 +248,62 @@ enum BlockReason {
     BehindExclusive,
 }
 
+/// A pause that responses have demanded. No request starts until both of its conditions have ended.
+#[derive(Default)]
+struct Mute {
+    /// The socket must first accept all queued responses.
+    awaits_write: bool,
+    /// End of the throttle time.
+    throttled_until: Option<Instant>,
+}
+
+impl Mute {
+    /// Begins or extends the pause. If several requests in flight are throttled, the longest delay
+    /// applies.
+    fn extend(&mut self, throttle_ms: u64) {
+        self.awaits_write = true;
+        if throttle_ms > 0 {
+            // `None` orders before `Some`, so `max` keeps the later end, and ignores a delay that
+            // overflows.
+            let until = Instant::now().checked_add(Duration::from_millis(throttle_ms));
+            self.throttled_until = self.throttled_until.max(until);
+        }
+    }
+
+    fn is_active(&self) -> bool {
+        self.awaits_write
+            || self
+                .throttled_until
+                .is_some_and(|until| Instant::now() < until)
+    }
+
+    fn clear_expired_throttle(&mut self, now: Instant) {
+        if self.throttled_until.is_some_and(|until| now >= until) {
+            self.throttled_until = None;
+        }
+    }
+}
+
 /// Result of starting the buffered requests once.
 #[derive(Default)]
 struct Turn {
     /// A request was started or blocked.
     has_taken_request: bool,
-    /// Responses were queued, so that one system call writes them all.
+    /// Responses are queued. They are written after the turn, so that one system call sends all.
     has_unwritten_responses: bool,
+}
+
+/// A wait for the client during which the connection holds request memory.
+struct ClientDelay {
+    since: Instant,
+    kind: DelayKind,
+}
+
+enum DelayKind {
+    /// The client has sent only a part of a large request.
+    SendingRequest,
+    /// The client does not read its responses.
+    ReadingResponses,
 }
 
 /// Events that resume the connection task.
@@ -264,7 +326,7 @@ impl<T: Transport> Connection<'_, T> {
     /// Handles one event after the other, until the connection must close.
     async fn run(&mut self, stop: watch::Receiver<bool>) -> Result<Infallible, Closed> {
         let mut alarm = pin!(sleep_until(self.deadline()));
-        let mut stopping = pin!(shutdown(stop));
+        let mut stopping = pin!(wait_for_shutdown(stop));
 
         loop {
             match self.next_event(alarm.as_mut(), stopping.as_mut()).await {
@@ -313,23 +375,23 @@ impl<T: Transport> Connection<'_, T> {
 
         let has_in_flight = !self.in_flight.is_empty();
         let may_respond = self.outbound.bytes() < self.limits.backlog_bytes_max;
-        let is_buffered = matches!(self.intake, Intake::Buffered);
+        let is_loading = self.loading.is_some();
+        let may_write = self.may_write();
+        let may_start_buffered = matches!(self.intake, Intake::Buffered) && self.may_start();
+        // Waiting for memory is only useful if a request could then start. Otherwise the branch
+        // would be ready in every iteration, and the loop would spin.
+        let awaits_memory = self.inbound.lacks_memory() && self.may_start();
 
         tokio::select! {
             biased;
 
             Some(response) = poll_fn(|context| self.in_flight.poll_response(may_respond, context)),
                 if has_in_flight => Event::Response(response),
-            loaded = join_load(&mut self.loading), if self.loading.is_some() => {
-                Event::Loaded(loaded)
-            }
-            () = writable(&self.transport), if self.may_write() => Event::Writable,
+            loaded = join_load(&mut self.loading), if is_loading => Event::Loaded(loaded),
+            () = writable(&self.transport), if may_write => Event::Writable,
 
-            () = yield_now(), if is_buffered && self.may_start() => Event::NextTurn,
-            // Wait for memory only if a request could be started; otherwise this branch would
-            // always be ready and the loop would spin.
-            () = self.inbound.memory_available(),
-                if self.inbound.lacks_memory() && self.may_start() => Event::NextTurn,
+            () = yield_now(), if may_start_buffered => Event::NextTurn,
+            () = self.inbound.memory_available(), if awaits_memory => Event::NextTurn,
             _ = self.transport.socket().ready(Interest::READABLE), if may_read => Event::Readable,
 
             _ = stopping => Event::Stop,
@@ -341,15 +403,11 @@ impl<T: Transport> Connection<'_, T> {
     /// Returns whether another request may be started now.
     fn may_start(&self) -> bool {
         !matches!(self.intake, Intake::Closing(_))
-            && !self.is_muted()
+            && !self.mute.is_active()
             && self.in_flight.len() < self.limits.in_flight_max
             && self.in_flight.request_bytes() < self.limits.in_flight_bytes_max
             && self.outbound.bytes() < self.limits.backlog_bytes_max
             && !self.unsent.must_drain()
-    }
-
-    fn is_muted(&self) -> bool {
-        self.is_muted_until_written || self.muted_until.is_some_and(|until| Instant::now() < until)
     }
 
     /// The socket is read only while a new request could start, so TCP flow control slows down a
@@ -361,7 +419,7 @@ impl<T: Transport> Connection<'_, T> {
     fn read(&mut self) -> Result<(), Closed> {
         let bytes_max = self.inbound.read_bytes_max();
         match self.transport.read(self.inbound.read_buffer(), bytes_max) {
-            Ok(0) if self.inbound.has_partial_frame() => Err(Closed::MidFrame),
+            Ok(0) if self.inbound.has_buffered_bytes() => Err(Closed::MidFrame),
             Ok(0) => Err(Closed::ByPeer),
             Ok(_) => {
                 // A client that is still sending a large request is not idle. For a request that
@@ -379,7 +437,7 @@ impl<T: Transport> Connection<'_, T> {
         }
     }
 
-    /// Starts the complete frames, as far as the limits allow, and writes responses that are ready.
+    /// Runs a turn: starts the buffered requests, and writes the responses that are ready.
     fn start_requests(&mut self) -> Result<(), Closed> {
         // The last event may have been a read, so the buffer may contain complete frames. The
         // intake returns to `Reading` when none is found.
@@ -394,7 +452,8 @@ impl<T: Transport> Connection<'_, T> {
             self.last_active = Instant::now();
             self.permit.activity.record_request(self.last_active);
         }
-        self.update_frame_deadline();
+        self.update_frame_started();
+        self.inbound.release_when_empty();
 
         if turn.has_unwritten_responses {
             self.write()?;
@@ -405,11 +464,12 @@ impl<T: Transport> Connection<'_, T> {
     /// Starts requests until none is left, one is blocked, or a limit is reached.
     fn start_buffered_requests(&mut self) -> Result<Turn, Closed> {
         let mut turn = Turn::default();
-        let mut second_request_at = None;
+        // Most turns have a single request and need no time limit. To save reading the clock, the
+        // time counts from the end of the first request, and only if more bytes follow it.
+        let mut timed_since = None;
 
         while self.may_start() {
             let Some(frame) = self.take_request()? else {
-                self.intake = Intake::Reading;
                 break;
             };
             turn.has_taken_request = true;
@@ -421,26 +481,55 @@ impl<T: Transport> Connection<'_, T> {
 
             if let Some(response) = self.start_request(frame) {
                 self.queue_response(response)?;
-                turn.has_unwritten_responses = true;
 
                 // A muted connection writes at once, because its next request waits for that.
-                if self.is_muted_until_written {
+                let must_write_now = self.mute.awaits_write;
+                if must_write_now {
                     self.write()?;
-                    turn.has_unwritten_responses = false;
                 }
+                turn.has_unwritten_responses = !must_write_now;
             }
 
-            // A client that pipelines many requests must not occupy the thread. After
-            // `ITERATION_MAX`, the remaining frames stay buffered until `Event::NextTurn`. Most
-            // turns start a single request, so the clock is only read if more bytes follow.
-            if self.inbound.has_partial_frame() {
-                let since = second_request_at.get_or_insert_with(Instant::now);
-                if since.elapsed() >= ITERATION_MAX {
+            // A client that pipelines many requests must not occupy the thread. Its remaining
+            // requests stay buffered until `Event::NextTurn`.
+            if self.inbound.has_buffered_bytes() {
+                let since = timed_since.get_or_insert_with(Instant::now);
+                if since.elapsed() >= TURN_MAX {
                     break;
                 }
             }
         }
         Ok(turn)
+    }
+
+    /// Takes the blocked request or the next complete frame. Leaves the intake in `Buffered`, or in
+    /// `Reading` if there is no request. Requires [`Self::may_start`].
+    fn take_request(&mut self) -> Result<Option<Bytes>, Closed> {
+        let previous = mem::replace(&mut self.intake, Intake::Buffered);
+        if let Intake::Blocked(frame) = previous {
+            return Ok(Some(frame));
+        }
+
+        let Some(frame) = self.next_frame()? else {
+            self.intake = Intake::Reading;
+            return Ok(None);
+        };
+        self.frame_started = None;
+        Ok(Some(frame))
+    }
+
+    /// Takes the next complete frame from the read buffer.
+    fn next_frame(&mut self) -> Result<Option<Bytes>, FrameError> {
+        let frame = self.inbound.next_frame();
+
+        // The previous request of this turn may have completed the login, while the lower size
+        // limit is still in place. The frame is then checked again with the regular limit.
+        let is_too_large = matches!(frame, Err(FrameError::TooLarge { .. }));
+        if is_too_large && self.login.is_some() {
+            self.record_login();
+            return self.inbound.next_frame();
+        }
+        frame
     }
 
     /// Returns why this request cannot start yet, or `None` if it can.
@@ -458,13 +547,12 @@ impl<T: Transport> Connection<'_, T> {
 
     /// Keeps a request until those in flight are complete.
     fn block(&mut self, frame: Bytes, reason: BlockReason) {
-        // A Fetch in flight that waits for records returns early when it is signalled that a
-        // request is blocked behind it. A blocked Produce or Fetch does not send this signal.
-        // Otherwise, each pipelined Fetch would end the wait of the previous Fetch, and the client
-        // would poll without delay.
-        self.info
-            .next_request
-            .set_waiting(reason == BlockReason::RunsAlone);
+        // A Fetch that waits for records returns early if `next_request` reports a waiting request.
+        // A blocked Produce or Fetch is not reported. Otherwise, each pipelined Fetch would end the
+        // wait of the previous Fetch, and the client would poll without delay.
+        let ends_long_poll = reason == BlockReason::RunsAlone;
+        self.info.next_request.set_waiting(ends_long_poll);
+
         self.intake = Intake::Blocked(frame);
     }
 
@@ -523,45 +611,17 @@ impl<T: Transport> Connection<'_, T> {
         }
     }
 
-    /// Takes the blocked request or the next complete frame. Requires [`Self::may_start`].
-    fn take_request(&mut self) -> Result<Option<Bytes>, Closed> {
-        let previous = mem::replace(&mut self.intake, Intake::Buffered);
-        if let Intake::Blocked(frame) = previous {
-            return Ok(Some(frame));
-        }
+    /// Starts or stops measuring how long the client takes to send its next request.
+    fn update_frame_started(&mut self) {
+        // The time does not count while the connection does not read, because the rest of the
+        // request may already be in the socket.
+        let awaits_rest_of_frame = self.inbound.has_buffered_bytes() && self.may_read();
 
-        let frame = match self.inbound.next_frame() {
-            // The previous frame may have completed the authentication, and the limit for
-            // unauthenticated clients is still in place. Apply the regular limit if so, and try
-            // again.
-            Err(FrameError::TooLarge { .. }) if self.login.is_some() => {
-                self.record_login();
-                self.inbound.next_frame()?
-            }
-            frame => frame?,
-        };
-
-        if frame.is_some() {
+        if !awaits_rest_of_frame {
             self.frame_started = None;
-        }
-        Ok(frame)
-    }
-
-    /// Measures how long the client takes to send the current partial frame. Returns the read
-    /// buffer to the pool if there is no such frame.
-    fn update_frame_deadline(&mut self) {
-        if !self.inbound.has_partial_frame() {
-            self.frame_started = None;
-            self.inbound.release_when_empty();
-        } else if self.may_read() {
-            if self.frame_started.is_none() {
-                self.last_active = Instant::now();
-                self.frame_started = Some(self.last_active);
-            }
-        } else {
-            // The rest of the frame may already be in the socket. The client is not slow while the
-            // connection does not read.
-            self.frame_started = None;
+        } else if self.frame_started.is_none() {
+            self.last_active = Instant::now();
+            self.frame_started = Some(self.last_active);
         }
     }
 
@@ -574,22 +634,10 @@ impl<T: Transport> Connection<'_, T> {
 
         match response.then {
             Next::Continue => {}
-            Next::Mute(throttle_ms) => self.mute(throttle_ms),
+            Next::Mute(throttle_ms) => self.mute.extend(throttle_ms),
             Next::Close(reason) => self.intake = Intake::Closing(reason),
         }
         Ok(())
-    }
-
-    /// Starts no request until the responses are written and the throttle time has passed. If
-    /// several requests in flight are throttled, the longest delay applies.
-    fn mute(&mut self, throttle_ms: u64) {
-        self.is_muted_until_written = true;
-        if throttle_ms > 0 {
-            // `None` orders before `Some`, so `max` keeps the later end, and ignores a delay that
-            // overflows.
-            let until = Instant::now().checked_add(Duration::from_millis(throttle_ms));
-            self.muted_until = self.muted_until.max(until);
-        }
     }
 
     /// Returns whether all responses so far have been passed to the socket.
@@ -610,28 +658,33 @@ impl<T: Transport> Connection<'_, T> {
         }
 
         let written_bytes = self.transport.write(&mut self.outbound)?;
-        if let Some(piece) = self.outbound.missing_pages().cloned() {
+        if let Some(piece) = self.outbound.range_to_load().cloned() {
             self.loading = Some(spawn_blocking(move || T::load(&piece)));
         }
 
         if self.is_written() {
-            self.is_muted_until_written = false;
+            self.mute.awaits_write = false;
         }
         self.update_write_stall(written_bytes);
-
-        // Report the remaining bytes to the shared limit. A connection that was counted before also
-        // reports an empty queue, which releases its share.
-        if !self.outbound.is_empty() || self.unsent.is_counted() {
-            let unsent_bytes = self.outbound.bytes();
-            let memory_bytes = self.outbound.memory_bytes();
-            self.unsent.update(
-                written_bytes,
-                unsent_bytes,
-                memory_bytes,
-                &self.permit.activity,
-            );
-        }
+        self.count_unsent_bytes(written_bytes);
         Ok(())
+    }
+
+    /// Reports the responses that remain after a write to the memory limit of all connections.
+    fn count_unsent_bytes(&mut self, written_bytes: usize) {
+        // An empty queue must be reported only to release bytes that were counted before.
+        if self.outbound.is_empty() && !self.unsent.is_counted() {
+            return;
+        }
+
+        let unsent_bytes = self.outbound.bytes();
+        let memory_bytes = self.outbound.memory_bytes();
+        self.unsent.update(
+            written_bytes,
+            unsent_bytes,
+            memory_bytes,
+            &self.permit.activity,
+        );
     }
 
     /// Measures how long the client has accepted no part of its waiting responses.
@@ -655,7 +708,7 @@ impl<T: Transport> Connection<'_, T> {
     /// Continues to write after a file range was loaded.
     fn write_loaded(&mut self, bytes: Option<Bytes>) -> Result<(), Closed> {
         self.loading = None;
-        self.outbound.loaded(bytes);
+        self.outbound.finish_load(bytes);
         self.write()
     }
 
@@ -671,65 +724,84 @@ impl<T: Transport> Connection<'_, T> {
     fn deadline(&self) -> Instant {
         let mut deadline = self.last_active + self.limits.idle_max;
 
-        // A slow client is first checked when its time limit expires. It stays connected while its
-        // memory is not needed, so the check then repeats at intervals; the `max` keeps that
-        // deadline in the future.
-        if let Some((since, _)) = self.slowness() {
-            let too_slow_at = since + self.limits.slow_client_max;
+        // A slow client stays connected while its memory is not needed. It is first checked when
+        // its time limit expires, and then again at intervals.
+        if let Some(delay) = self.client_delay() {
+            let too_slow_at = delay.since + self.limits.slow_client_max;
             let next_check_at = self.memory_checked + MEMORY_CHECK_INTERVAL;
-            deadline = deadline.min(too_slow_at.max(next_check_at));
+            let check_at = too_slow_at.max(next_check_at);
+            deadline = deadline.min(check_at);
         }
 
-        if let Some(muted_until) = self.muted_until {
-            deadline = deadline.min(muted_until);
+        if let Some(throttled_until) = self.mute.throttled_until {
+            deadline = deadline.min(throttled_until);
         }
         deadline
     }
 
-    /// Checks whether the client is holding request memory, by sending a large request or by not
-    /// reading its responses. If so, returns when that began, and the reason to report if the
-    /// connection is closed for it.
-    fn slowness(&self) -> Option<(Instant, CloseReason)> {
+    /// Returns the current wait for the client, if the connection holds request memory meanwhile.
+    fn client_delay(&self) -> Option<ClientDelay> {
         if let Some(since) = self.frame_started
             && self.inbound.has_claim()
         {
-            return Some((since, Closed::SlowFrame));
+            return Some(ClientDelay {
+                since,
+                kind: DelayKind::SendingRequest,
+            });
         }
 
+        let since = self.write_stalled?;
         // Short requests do not count towards the request memory, so closing their connection would
         // free none.
-        let since = self.write_stalled?;
         let holds_memory =
             self.inbound.has_claim() || self.held_request_bytes() > SHORT_REQUEST_BYTES;
-        holds_memory.then_some((since, Closed::SlowReader))
+        holds_memory.then_some(ClientDelay {
+            since,
+            kind: DelayKind::ReadingResponses,
+        })
     }
 
     /// Ends an expired throttle time, and closes the connection if it is too slow or idle.
     fn check_deadlines(&mut self) -> Result<(), Closed> {
         let now = Instant::now();
-        if self.muted_until.is_some_and(|until| now >= until) {
-            self.muted_until = None;
-        }
+        self.mute.clear_expired_throttle(now);
+        self.close_if_slow(now)?;
+        self.close_if_idle(now)
+    }
 
+    /// Fails if the client has held request memory for too long, and other requests wait for it.
+    fn close_if_slow(&mut self, now: Instant) -> Result<(), Closed> {
         self.memory_checked = now;
-        if let Some((since, reason)) = self.slowness()
-            && now >= since + self.limits.slow_client_max
-            && self.inbound.is_memory_needed()
-        {
-            return Err(reason(self.limits.slow_client_max));
+        let Some(delay) = self.client_delay() else {
+            return Ok(());
+        };
+
+        let limit = self.limits.slow_client_max;
+        if now < delay.since + limit || !self.inbound.is_memory_needed() {
+            return Ok(());
         }
 
-        if now >= self.last_active + self.limits.idle_max {
-            // A client that waits for a response, such as to a long poll, is not idle. This
-            // exception requires that the socket is being read, because only a read detects that
-            // the client has disconnected.
-            let is_waiting = !self.in_flight.is_empty() && self.may_read();
-            if !is_waiting {
-                return Err(Closed::Idle(self.limits.idle_max));
-            }
-            self.last_active = now;
+        match delay.kind {
+            DelayKind::SendingRequest => Err(Closed::SlowFrame(limit)),
+            DelayKind::ReadingResponses => Err(Closed::SlowReader(limit)),
         }
-        Ok(())
+    }
+
+    /// Fails if the connection has been idle for `connections.max.idle.ms`.
+    fn close_if_idle(&mut self, now: Instant) -> Result<(), Closed> {
+        if now < self.last_active + self.limits.idle_max {
+            return Ok(());
+        }
+
+        // A client that waits for a response, such as to a long poll, is not idle. This exception
+        // requires that the socket is being read, because only a read detects that the client has
+        // disconnected.
+        let awaits_response = !self.in_flight.is_empty() && self.may_read();
+        if awaits_response {
+            self.last_active = now;
+            return Ok(());
+        }
+        Err(Closed::Idle(self.limits.idle_max))
     }
 
     /// Shutdown: starts no further requests and waits a limited time for those in flight.
@@ -757,8 +829,8 @@ impl<T: Transport> Connection<'_, T> {
         }
     }
 
-    /// The client may have sent a last request before it disconnected, such as LeaveGroup. Requests
-    /// in flight are completed, within a time limit, although their responses are discarded.
+    /// Completes the requests in flight within a time limit, and discards their responses. The
+    /// client may have sent a last request before it disconnected, such as LeaveGroup.
     fn finish_in_flight(self) {
         let Self {
             in_flight, limits, ..
@@ -777,7 +849,7 @@ impl<T: Transport> Connection<'_, T> {
 /// the task, and then only after its value has changed.
 ///
 /// The waker is not updated in between, so the future must not move to another task.
-async fn shutdown(mut stop: watch::Receiver<bool>) {
+async fn wait_for_shutdown(mut stop: watch::Receiver<bool>) {
     let changes = stop.clone();
     let mut is_registered = false;
     // Without `unconstrained`, a task that has used up its cooperative budget would get `Pending`
@@ -785,6 +857,7 @@ async fn shutdown(mut stop: watch::Receiver<bool>) {
     let mut stopping = pin!(unconstrained(stop.wait_for(|stopping| *stopping)));
 
     poll_fn(|context| {
+        // `has_changed` takes no lock. It fails if the server was dropped, which ends the wait too.
         if is_registered && matches!(changes.has_changed(), Ok(false)) {
             return Poll::Pending;
         }

@@ -16,8 +16,10 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, Stream, StreamExt};
 use ottla_wire::Response;
 
-/// A stream of the responses to the started requests. The oldest request is in `first`, the next
-/// are in `done`, and the newest are in `others`. Each of the three can be empty.
+/// A stream of the responses to the started requests.
+///
+/// From the oldest to the newest, the requests are in `first`, `done` and `others`. Each of the
+/// three can be empty. A response leaves the stream from the first of them that is not empty.
 #[derive(Default)]
 pub struct InFlight {
     /// A request that was started while nothing else was in flight.
@@ -33,6 +35,16 @@ pub struct InFlight {
 struct Completed {
     response: Response,
     request_bytes: usize,
+}
+
+impl Completed {
+    /// Prepares the response for a long wait, during which it must not retain the buffers of
+    /// Produce requests.
+    fn release_buffers(&mut self) {
+        if let Some(body) = &mut self.response.body {
+            body.release_buffers();
+        }
+    }
 }
 
 impl InFlight {
@@ -51,18 +63,18 @@ impl InFlight {
 
     /// Adds the future response to a request of `request_bytes`.
     pub fn push(&mut self, response: BoxFuture<'static, Response>, request_bytes: usize) {
-        let is_first = self.is_empty();
+        let is_behind_others = !self.is_empty();
         let pending = PendingResponse {
             response: Awaited::Waiting(response),
             request_bytes,
-            is_first,
+            is_behind_others,
         };
 
         self.request_bytes += request_bytes;
-        if is_first {
-            self.first = Some(pending);
-        } else {
+        if is_behind_others {
             self.others.push_back(pending);
+        } else {
+            self.first = Some(pending);
         }
     }
 
@@ -71,16 +83,14 @@ impl InFlight {
         self.others.push_back(PendingResponse {
             response: Awaited::Ready(Some(response)),
             request_bytes: 0,
-            is_first: false,
+            is_behind_others: true,
         });
     }
 
     /// Returns the next response in request order.
     ///
-    /// `may_respond` is false while too many bytes wait for the socket. The result is then always
-    /// `Pending`, but the requests are still polled, and their responses are kept in `done`. The
-    /// fetches of followers wake each other, so a fetch that is not polled here could delay other
-    /// connections.
+    /// `may_respond` is false while too many bytes wait for the socket. The requests then continue
+    /// to run, but the result is always `Pending`.
     pub fn poll_response(
         &mut self,
         may_respond: bool,
@@ -90,19 +100,23 @@ impl InFlight {
             return self.poll_next_unpin(context);
         }
 
-        if let Some(first) = &mut self.first
-            && let Poll::Ready(mut completed) = Pin::new(first).poll(context)
-        {
-            // The response may wait long for the socket, so it must not retain produce buffers.
-            if let Some(body) = &mut completed.response.body {
-                body.release_buffers();
+        self.poll_without_responding(context);
+        Poll::Pending
+    }
+
+    /// Runs all requests, and keeps their responses in `done`. The fetches of followers wake each
+    /// other, so a fetch that is not polled could delay other connections.
+    fn poll_without_responding(&mut self, context: &mut Context<'_>) {
+        if let Some(first) = &mut self.first {
+            let polled = Pin::new(first).poll(context);
+            if let Poll::Ready(mut completed) = polled {
+                completed.release_buffers();
+                self.first = None;
+                self.done.push_front(completed);
             }
-            self.first = None;
-            self.done.push_front(completed);
         }
 
         self.poll_others(context);
-        Poll::Pending
     }
 
     /// Runs the later requests, and moves their responses to `done` in order.
@@ -147,10 +161,9 @@ impl Stream for InFlight {
 struct PendingResponse {
     response: Awaited,
     request_bytes: usize,
-    /// Whether this was the oldest pending response when it was added. Any other response may wait
-    /// long for earlier ones, so it releases the buffers of produce requests as soon as it is
-    /// complete.
-    is_first: bool,
+    /// Whether earlier requests were in flight when this one was added. Its response may then wait
+    /// long for theirs.
+    is_behind_others: bool,
 }
 
 /// A response that was complete when it was added, or the future that produces it.
@@ -165,21 +178,19 @@ impl Future for PendingResponse {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Completed> {
         let this = self.get_mut();
-        let mut response = match &mut this.response {
+        let response = match &mut this.response {
             Awaited::Ready(response) => response.take().unwrap_or_else(Response::none),
             Awaited::Waiting(future) => ready!(future.as_mut().poll(context)),
         };
 
-        if !this.is_first
-            && let Some(body) = &mut response.body
-        {
-            body.release_buffers();
-        }
-
-        Poll::Ready(Completed {
+        let mut completed = Completed {
             response,
             request_bytes: this.request_bytes,
-        })
+        };
+        if this.is_behind_others {
+            completed.release_buffers();
+        }
+        Poll::Ready(completed)
     }
 }
 

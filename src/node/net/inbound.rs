@@ -7,8 +7,8 @@
 //! request is dropped. Bytes are copied in these cases:
 //!
 //! - An incomplete frame has reached the end of the buffer.
-//! - The frame is short. A small Fetch request would otherwise retain a buffer during its long
-//!   poll.
+//! - The frame has at most `COPIED_FRAME_BYTES_MAX`. A Fetch request would otherwise retain a
+//!   buffer during its long poll.
 //! - The client has not authenticated, or request memory is scarce. The copy keeps the allocated
 //!   memory close to the amount that is counted towards the limit.
 //!
@@ -36,7 +36,7 @@ const RESERVE_AHEAD_BYTES: usize = 256 << 10;
 /// Length of the size field that precedes each frame.
 const SIZE_BYTES: usize = 4;
 /// Frames up to this size are copied out of the buffer.
-const SHORT_FRAME_BYTES: usize = 2 << 10;
+const COPIED_FRAME_BYTES_MAX: usize = 2 << 10;
 
 /// Reason why the size field of a frame is rejected.
 #[derive(Debug, Error, PartialEq, Eq)]
@@ -99,13 +99,18 @@ impl Inbound {
     /// of the buffer.
     pub fn shrink(&mut self) -> usize {
         if self.buffer.len() <= READ_BYTES {
-            self.buffer = BytesMut::from(&self.buffer[..]);
+            self.shrink_to_fit();
         }
         self.buffer.capacity()
     }
 
-    /// Returns whether a part of a frame has arrived.
-    pub fn has_partial_frame(&self) -> bool {
+    /// Moves the buffered bytes to a new allocation of exactly their size.
+    fn shrink_to_fit(&mut self) {
+        self.buffer = BytesMut::from(&self.buffer[..]);
+    }
+
+    /// Returns whether any received bytes remain, of complete frames or of a partial one.
+    pub fn has_buffered_bytes(&self) -> bool {
         !self.buffer.is_empty()
     }
 
@@ -123,24 +128,25 @@ impl Inbound {
         }
 
         self.buffer.advance(SIZE_BYTES);
-        if !self.is_authenticated {
-            Ok(Some(self.take_login_frame(size)))
-        } else if size > SHORT_FRAME_BYTES {
-            Ok(Some(self.take_long_frame(size)))
+        let frame = if !self.is_authenticated {
+            self.take_login_frame(size)
+        } else if size <= COPIED_FRAME_BYTES_MAX {
+            self.take_copied_frame(size)
         } else {
-            Ok(self.take_short_frame(size))
-        }
+            self.take_shared_frame(size)
+        };
+        Ok(Some(frame))
     }
 
     /// Copies the frame, so that a long poll does not retain the whole buffer.
-    fn take_short_frame(&mut self, size: usize) -> Option<Bytes> {
-        let frame = self.buffer.get(..size).map(Bytes::copy_from_slice);
+    fn take_copied_frame(&mut self, size: usize) -> Bytes {
+        let frame = Bytes::copy_from_slice(self.buffer.get(..size).unwrap_or_default());
         self.buffer.advance(size);
         frame
     }
 
     /// Splits the frame off the buffer without a copy. The frame takes over its claim.
-    fn take_long_frame(&mut self, size: usize) -> Bytes {
+    fn take_shared_frame(&mut self, size: usize) -> Bytes {
         let frame = self.buffer.split_to(size).freeze();
         let Some(claim) = self.claim.take() else {
             return frame;
@@ -150,7 +156,7 @@ impl Inbound {
         // same allocation, that memory would remain in use without being counted. The remainder is
         // copied only if it is smaller than the frame, which bounds the cost of the copy.
         if self.is_memory_scarce() && self.buffer.len() < size {
-            self.buffer = BytesMut::from(&self.buffer[..]);
+            self.shrink_to_fit();
         }
 
         claim.hold(frame)
@@ -160,7 +166,7 @@ impl Inbound {
     /// counted with.
     fn take_login_frame(&mut self, size: usize) -> Bytes {
         let frame = Bytes::copy_from_slice(&self.buffer.split_to(size));
-        self.buffer = BytesMut::from(&self.buffer[..]);
+        self.shrink_to_fit();
         frame
     }
 
@@ -228,23 +234,32 @@ impl Inbound {
             return &mut self.buffer;
         }
 
-        // An empty buffer is kept if its allocation still has room for a full read.
         if self.buffer.is_empty() {
-            let has_room = self.buffer.try_reclaim(PREFERRED_READ_BYTES);
-            if !has_room {
-                self.buffer = self.pool.take();
-            }
+            self.replace_exhausted_buffer();
         }
-
-        // Use the larger, preferred size only if the existing allocation has room for it.
-        let space_bytes = self.read_space_bytes();
-        let has_room = self
-            .buffer
-            .try_reclaim(space_bytes.max(PREFERRED_READ_BYTES));
-        if !has_room {
-            self.buffer.reserve(space_bytes);
-        }
+        self.reserve_read_space();
         &mut self.buffer
+    }
+
+    /// Exchanges the empty buffer for one from the pool, unless its allocation still has room for a
+    /// read of the preferred size.
+    fn replace_exhausted_buffer(&mut self) {
+        let is_reusable = self.buffer.try_reclaim(PREFERRED_READ_BYTES);
+        if !is_reusable {
+            self.buffer = self.pool.take();
+        }
+    }
+
+    /// Makes room for a read of the preferred size if that needs no new allocation. Otherwise,
+    /// reserves only the space that the read requires.
+    fn reserve_read_space(&mut self) {
+        let required_bytes = self.read_space_bytes();
+        let preferred_bytes = required_bytes.max(PREFERRED_READ_BYTES);
+
+        let fits_allocation = self.buffer.try_reclaim(preferred_bytes);
+        if !fits_allocation {
+            self.buffer.reserve(required_bytes);
+        }
     }
 
     /// Returns the space that the next read needs for the rest of the frame.
@@ -260,7 +275,7 @@ impl Inbound {
         missing_bytes.min(growth_bytes_max).max(READ_BYTES)
     }
 
-    /// Returns an unused buffer to the pool.
+    /// Returns an empty buffer to the pool. The buffer stays here while a frame shares its memory.
     pub fn release_when_empty(&mut self) {
         if self.buffer.is_empty() && self.buffer.capacity() > 0 {
             let in_use = self.pool.recycle(std::mem::take(&mut self.buffer));
@@ -411,7 +426,7 @@ mod tests {
                 }
             }
             prop_assert_eq!(out, frames);
-            prop_assert!(!inbound.has_partial_frame());
+            prop_assert!(!inbound.has_buffered_bytes());
         }
     }
 }

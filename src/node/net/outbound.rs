@@ -13,7 +13,7 @@
 //!   the socket does not accept them immediately, they become a file range, so that a slow consumer
 //!   does not retain that buffer.
 //! - Other ranges use `sendfile`. If a range is not in the page cache, writing stops until the
-//!   connection has loaded it on a blocking thread: see `missing_pages` and `loaded`.
+//!   connection has loaded it on a blocking thread: see `range_to_load` and `finish_load`.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -53,12 +53,13 @@ pub struct Outbound {
     bytes: usize,
 
     /// The next file range to send, if it is not in the page cache.
-    cold: Option<FileSlice>,
-    /// Length of the start of the first file range that was found in the page cache or loaded into
-    /// it. These bytes are sent without another check. On a machine that is short of memory, the
-    /// kernel could otherwise evict the pages between each load and its check, and the range would
-    /// never be sent.
-    loaded_bytes: usize,
+    range_to_load: Option<FileSlice>,
+    /// Number of bytes at the start of the first file range that are known to be in the page cache.
+    ///
+    /// They are sent without another check. On a machine that is short of memory, the kernel could
+    /// otherwise evict the pages between each load and its check, and the range would never be
+    /// sent.
+    resident_bytes: usize,
 }
 
 impl Outbound {
@@ -69,7 +70,8 @@ impl Outbound {
         self.bytes += SIZE_BYTES + body.len();
         self.prepare_small();
 
-        // A response behind unsent chunks may wait long, so its records stay in their files.
+        // A response behind unsent chunks may wait long, so its records stay in their files. Any
+        // other response may read short file ranges into memory, up to this budget.
         let is_behind_others = !self.chunks.is_empty();
         let mut read_budget_bytes = if is_behind_others {
             0
@@ -81,14 +83,17 @@ impl Outbound {
         self.small.extend_from_slice(body.header());
         for chunk in body.into_chunks() {
             match chunk {
+                // A copy of a small part costs less than a slice of its own.
                 Chunk::Bytes(bytes) | Chunk::New(bytes, _) if bytes.len() <= SMALL_BYTES => {
                     self.small.extend_from_slice(&bytes);
                 }
                 Chunk::File(range) if range.len <= read_budget_bytes => {
-                    // A failed read also counts, because its buffer stays allocated.
+                    // The budget shrinks even if the range is not in the page cache, because the
+                    // space that was reserved for it stays allocated.
                     read_budget_bytes -= range.len;
                     self.push_short_range(range);
                 }
+                // A waiting response must not retain the buffer of a Produce request.
                 Chunk::New(_, range) if is_behind_others => self.push_chunk(Chunk::File(range)),
                 chunk => self.push_chunk(chunk),
             }
@@ -162,17 +167,17 @@ impl Outbound {
     }
 
     /// Returns the file range that must be loaded before writing can continue. Call
-    /// [`Self::loaded`] afterwards.
-    pub fn missing_pages(&self) -> Option<&FileSlice> {
-        self.cold.as_ref()
+    /// [`Self::finish_load`] afterwards.
+    pub fn range_to_load(&self) -> Option<&FileSlice> {
+        self.range_to_load.as_ref()
     }
 
-    /// Reports that the range of `missing_pages` is loaded. With plain TCP, `bytes` is `None` and
+    /// Reports that [`Self::range_to_load`] is loaded. With plain TCP, `bytes` is `None` and
     /// the range is now in the page cache. With TLS, `bytes` is the content of the range.
-    pub fn loaded(&mut self, bytes: Option<Bytes>) {
-        let piece = self.cold.take();
+    pub fn finish_load(&mut self, bytes: Option<Bytes>) {
+        let loaded_range = self.range_to_load.take();
         match bytes {
-            None => self.loaded_bytes = piece.map_or(0, |piece| piece.len),
+            None => self.resident_bytes = loaded_range.map_or(0, |range| range.len),
             Some(bytes) => {
                 // The bytes replace the start of the file range, so the total size is unchanged.
                 self.drop_front(bytes.len());
@@ -188,21 +193,22 @@ impl Outbound {
         self.seal_small();
 
         while let Some(front) = self.chunks.front() {
-            // `sendfile` would block the thread for pages that are not in the page cache.
+            // `sendfile` would block the thread for pages that are not in the page cache. Each
+            // piece of a file range is therefore checked before its first byte is sent.
             if let Chunk::File(slice) = front
-                && self.loaded_bytes == 0
+                && self.resident_bytes == 0
             {
                 let piece = page_residency::piece(slice);
                 if !page_residency::is_resident(&piece) {
-                    self.cold = Some(piece);
+                    self.range_to_load = Some(piece);
                     break;
                 }
-                self.loaded_bytes = piece.len;
+                self.resident_bytes = piece.len;
             }
 
             let result = stream.try_io(Interest::WRITABLE, || match front {
                 Chunk::Bytes(_) | Chunk::New(..) => send_memory(&self.chunks, stream),
-                Chunk::File(slice) => send_file(slice, self.loaded_bytes, stream),
+                Chunk::File(slice) => send_file(slice, self.resident_bytes, stream),
             });
             match result {
                 Ok(sent) => {
@@ -231,8 +237,8 @@ impl Outbound {
             return 0;
         }
 
-        let send = || Ok(send(stream.as_raw_fd(), &self.small, SEND_FLAGS)?);
-        let sent = stream.try_io(Interest::WRITABLE, send).unwrap_or(0);
+        let send_small = || Ok(send(stream.as_raw_fd(), &self.small, SEND_FLAGS)?);
+        let sent = stream.try_io(Interest::WRITABLE, send_small).unwrap_or(0);
         self.bytes -= sent;
 
         // After a complete write, the buffer is kept only if it is small, so that idle connections
@@ -272,7 +278,7 @@ impl Outbound {
             }
             Some(Chunk::File(range)) => {
                 let Some(buffer) = read_front(range, bytes_max, buffers) else {
-                    self.cold = Some(page_residency::piece(range));
+                    self.range_to_load = Some(page_residency::piece(range));
                     return Ok(0);
                 };
 
@@ -289,7 +295,7 @@ impl Outbound {
     /// Records that the first `sent` bytes were written.
     fn consume(&mut self, sent: usize) {
         self.bytes -= sent;
-        self.loaded_bytes = self.loaded_bytes.saturating_sub(sent);
+        self.resident_bytes = self.resident_bytes.saturating_sub(sent);
         self.drop_front(sent);
     }
 
@@ -436,9 +442,10 @@ mod tests {
         let mut outbound = Outbound::default();
         let mut expected = Vec::new();
 
-        // The last two ranges of each response are new. The second response waits behind the first
-        // one, so it keeps no records in memory.
-        for (ranges, unread) in [(23, 1), (4, 5)] {
+        // The last two ranges of each response are `Chunk::New`. The budget covers 20 of the other
+        // 21 ranges of the first response, so one file range is queued. The second response waits
+        // behind the first one, so all of its 4 ranges are added as file ranges.
+        for (ranges, queued_file_ranges) in [(23, 1), (4, 1 + 4)] {
             let mut body = Body::from(Bytes::from_static(b"head"));
             let mut sent = b"head".to_vec();
             for at in 0..ranges {
@@ -464,7 +471,7 @@ mod tests {
                     .iter()
                     .filter(|chunk| chunk.memory().is_none())
                     .count(),
-                unread
+                queued_file_ranges
             );
         }
 
@@ -473,7 +480,7 @@ mod tests {
         while !outbound.is_empty() {
             stream.writable().await.unwrap();
             outbound.write(&stream).unwrap();
-            outbound.loaded(None);
+            outbound.finish_load(None);
         }
         assert_eq!(reader.join().unwrap().unwrap(), expected);
     }
@@ -506,7 +513,7 @@ mod tests {
         while !outbound.is_empty() {
             stream.writable().await.unwrap();
             outbound.write(&stream).unwrap();
-            outbound.loaded(None);
+            outbound.finish_load(None);
         }
 
         let size = u32::try_from(4 + BYTES).unwrap().to_be_bytes();

@@ -21,9 +21,9 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, warn};
 
-use super::admission::{AdmissionError, ConnectionCount, ConnectionCounts, ConnectionPermit};
+use super::admission::{AdmissionError, ConnectionCounts, ConnectionLimiter, ConnectionPermit};
 use super::buffers::BufferPool;
-use super::connection::{self, Closed};
+use super::connection::{self, Closed, ServerContext};
 use super::disconnect_log::DisconnectLog;
 use super::inbound::FrameError;
 use super::limits::NetLimits;
@@ -163,7 +163,7 @@ impl Server {
             };
 
             let acceptor = Acceptor {
-                count: self.counts.of(&listener).clone(),
+                limiter: self.counts.of(&listener).clone(),
                 listener,
                 tls: listener_tls,
                 logins: Arc::new(LoginMemory::new(self.limits.all_login_bytes_max)),
@@ -213,7 +213,7 @@ struct Acceptor {
     logins: Arc<LoginMemory>,
     disconnect_log: Arc<DisconnectLog>,
     limits: Arc<NetLimits>,
-    count: Arc<ConnectionCount>,
+    limiter: Arc<ConnectionLimiter>,
     buffers: Arc<BufferPool>,
     service: Arc<dyn Service>,
     stop: watch::Receiver<bool>,
@@ -255,7 +255,7 @@ impl Acceptor {
             // While the admission waits, further connections stay in the listen backlog.
             let admitted = tokio::select! {
                 () = stopped(&mut stop) => break,
-                admitted = self.count.admit(&self.listener, peer.ip()) => admitted,
+                admitted = self.limiter.admit(&self.listener, peer.ip()) => admitted,
             };
             match admitted {
                 Ok(permit) => self.spawn(stream, peer, permit, &mut connections),
@@ -374,7 +374,7 @@ impl Acceptor {
             Ok((tls, None)) => self.serve(tls, info, permit, claim).await,
             Err(error) => {
                 if error.is_violation() {
-                    self.count.record_failed_handshake(&self.listener.name);
+                    self.limiter.record_failed_handshake(&self.listener.name);
                     let reason = error.to_string();
                     self.report(info.peer_addr, Cause::Tls { reason });
                 }
@@ -393,16 +393,13 @@ impl Acceptor {
         claim: LoginClaim,
     ) -> Closed {
         let info = Arc::new(info);
-        let closed = connection::serve(
-            transport,
-            info.clone(),
-            self.service.clone(),
-            self.limits.clone(),
-            self.buffers.clone(),
-            (permit, claim),
-            self.stop.clone(),
-        )
-        .await;
+        let server = ServerContext {
+            service: self.service.clone(),
+            limits: self.limits.clone(),
+            buffers: self.buffers.clone(),
+            stop: self.stop.clone(),
+        };
+        let closed = connection::serve(transport, info.clone(), permit, claim, server).await;
 
         let cause = match &closed {
             Closed::Frame(FrameError::TooLarge { max, .. }) => {

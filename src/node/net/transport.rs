@@ -84,20 +84,25 @@ impl Transport for Plain {
 /// empty. In that case, this function reports `WouldBlock` to tokio, but returns the number of
 /// bytes to the caller.
 pub fn read_some(stream: &TcpStream, buffer: &mut impl BufMut, limit: usize) -> io::Result<usize> {
-    // The result of the closure is meant for tokio. The caller's result is stored in `read`.
-    let mut read = Err(io::ErrorKind::WouldBlock.into());
-    let drained = stream.try_io(Interest::READABLE, || {
-        read = stream.try_read_buf(buffer);
-        match read {
-            // `WouldBlock` clears the readiness of the previous event. Data that arrives after this
-            // read triggers a new event.
-            Ok(bytes) if (1..limit).contains(&bytes) => Err(io::ErrorKind::WouldBlock.into()),
-            _ => Ok(()),
+    // If the socket is not readable, tokio does not call the closure, and this result remains.
+    let mut read_result = Err(io::ErrorKind::WouldBlock.into());
+
+    let readiness = stream.try_io(Interest::READABLE, || {
+        read_result = stream.try_read_buf(buffer);
+
+        let is_socket_empty = matches!(read_result, Ok(bytes) if (1..limit).contains(&bytes));
+        if is_socket_empty {
+            // This error only clears the readiness in tokio. Data that arrives after the read sets
+            // it again.
+            return Err(io::ErrorKind::WouldBlock.into());
         }
+        Ok(())
     });
 
-    match drained {
-        Err(error) if error.kind() != io::ErrorKind::WouldBlock => Err(error),
-        _ => read,
+    if let Err(error) = readiness
+        && error.kind() != io::ErrorKind::WouldBlock
+    {
+        return Err(error);
     }
+    read_result
 }

@@ -33,10 +33,16 @@ const GROUPS_WAIT_MAX: Duration = Duration::from_secs(6);
 const GROUPS_MAX: usize = 1_000;
 const OFFSETS_MAX: usize = 50_000;
 
+/// The parts of a sample that are not taken every time.
+struct DueParts {
+    disks: bool,
+    /// Whether the sample is complete.
+    inactive_groups: bool,
+}
+
 #[derive(Default)]
 struct Sampler {
-    /// Number of samples taken so far.
-    samples: i64,
+    sample_count: i64,
     /// Whether clients have written since the last complete sample.
     has_unsampled_writes: bool,
     /// The latest read of the disk space. No other starts before it has finished, so a file system
@@ -70,28 +76,39 @@ impl Sampler {
         node.activity.history.lock().advance(now_ms);
         collect_counters(node);
         let traffic = node.activity.clients.lock().take_traffic();
-        let has_new_writes = traffic.total.bytes_in > 0;
+        let due = self.advance_schedule(&traffic);
 
-        // The history of a day has one point per long step, which is 2 minutes. A complete sample
-        // also covers inactive groups, whose lag grows only if clients write.
-        let is_long_step = self.samples % (Range::Day.step_ms() / SAMPLE_INTERVAL_MS) == 0;
-        self.samples += 1;
-        self.has_unsampled_writes |= has_new_writes;
-
-        let is_complete = is_long_step && self.has_unsampled_writes;
-        if is_complete {
-            self.has_unsampled_writes = false;
-        }
-
-        if is_long_step || has_new_writes {
+        if due.disks {
             self.sample_disks(node);
         }
         record(node, Subject::Node, vec![throughput(node, &traffic)]);
         if !traffic.topics.is_empty() {
             run_blocking(|| record(node, Subject::Topic, topics(&traffic)));
         }
-        if is_complete || !traffic.groups.is_empty() {
-            sample_groups(node, &traffic.groups, is_complete).await;
+        if due.inactive_groups || !traffic.groups.is_empty() {
+            sample_groups(node, &traffic.groups, due.inactive_groups).await;
+        }
+    }
+
+    /// Counts a sample with this traffic, and returns the parts that it must include.
+    fn advance_schedule(&mut self, traffic: &Traffic) -> DueParts {
+        // The history of a day has one point every 2 minutes.
+        let samples_per_point = Range::Day.step_ms() / SAMPLE_INTERVAL_MS;
+        let is_point_due = self.sample_count % samples_per_point == 0;
+        self.sample_count += 1;
+
+        let has_new_writes = traffic.total.bytes_in > 0;
+        self.has_unsampled_writes |= has_new_writes;
+
+        // The lag of an inactive group grows only if clients write.
+        let inactive_groups = is_point_due && self.has_unsampled_writes;
+        if inactive_groups {
+            self.has_unsampled_writes = false;
+        }
+
+        DueParts {
+            disks: is_point_due || has_new_writes,
+            inactive_groups,
         }
     }
 
@@ -300,13 +317,18 @@ fn stalled_partitions(
     offsets: &BTreeMap<String, Vec<GroupOffset>>,
 ) -> BTreeSet<TopicPartition> {
     let progress = node.activity.progress.lock();
-    let stalled = offsets.iter().flat_map(|(id, offsets)| {
-        let lagging = progress.lagging(id);
-        offsets.iter().filter(move |current| {
-            lagging.contains(&(&*current.topic, current.partition, current.offset))
-        })
-    });
-    stalled.map(GroupOffset::topic_partition).collect()
+
+    let mut stalled = BTreeSet::new();
+    for (id, group_offsets) in offsets {
+        let previously_lagging = progress.lagging(id);
+        for current in group_offsets {
+            let position = (&*current.topic, current.partition, current.offset);
+            if previously_lagging.contains(&position) {
+                stalled.insert(current.topic_partition());
+            }
+        }
+    }
+    stalled
 }
 
 /// Returns a sample for each group that has offsets or has rebalanced since the previous sample.
@@ -341,14 +363,10 @@ fn groups(
             values.push((Metric::GroupRebalances, count as f64));
         }
 
-        // Requests dominate the weight: one counts as much as a lag of about 22,000 records. The
-        // logarithm keeps abandoned groups with a large lag from displacing all groups with
-        // members. The 1 keeps the weight above 0, with which a group would get no new series.
         let requests = active.get(&id).copied().unwrap_or(0);
-        let weight = 1.0 + 10.0 * requests as f64 + lag.unwrap_or(0.0).ln_1p();
         samples.push(Sample {
             name: Some(id),
-            weight,
+            weight: group_weight(requests, lag.unwrap_or(0.0)),
             values,
         });
     }
@@ -360,4 +378,15 @@ fn groups(
         values: vec![(Metric::GroupRebalances, count as f64)],
     }));
     samples
+}
+
+/// Returns the priority of a group in the history. The lag counts only with its logarithm, so that
+/// abandoned groups with a large lag do not displace the groups that have members.
+fn group_weight(requests: u64, lag: f64) -> f64 {
+    // A group with a weight of 0 would get no new series.
+    const MINIMUM: f64 = 1.0;
+    // One request counts as much as a lag of about 22,000 records.
+    const PER_REQUEST: f64 = 10.0;
+
+    MINIMUM + PER_REQUEST * requests as f64 + lag.ln_1p()
 }

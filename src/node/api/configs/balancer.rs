@@ -42,20 +42,56 @@ pub(super) fn check(
     changes: &[Change],
     replaces_all: bool,
 ) -> Result<(), ConfigError> {
-    // AlterConfigs may repeat the current value of a key. A forwarded request has the values of the
-    // forwarding broker (see `with_current_keys`), which the controller ignores.
-    let is_unchanged = |change: &Change| {
-        let current = image.configs.value(resource, &change.key);
-        replaces_all && (ctx.connection.is_forwarded || current == change.value.as_deref())
-    };
-    let mut changed = changes
-        .iter()
-        .filter(|change| is_key(&change.key) && !is_unchanged(change))
-        .peekable();
-    let Some(first) = changed.peek() else {
-        return Ok(());
-    };
+    if replaces_all {
+        return check_replacement(ctx, image, resource, changes);
+    }
 
+    let balancer_changes = || changes.iter().filter(|change| is_key(&change.key));
+    if balancer_changes().next().is_none() {
+        return Ok(());
+    }
+    authorize_change(ctx)?;
+
+    let is_per_broker = !resource.name.is_empty();
+    for change in balancer_changes().filter(|change| change.op != Op::Delete) {
+        validate_broker_op(change)?;
+        let value = change.value.as_deref().unwrap_or_default();
+        validate(&change.key, value, is_per_broker)?;
+    }
+
+    Ok(())
+}
+
+/// Checks that an AlterConfigs request omits the balancer's keys or repeats their current values.
+fn check_replacement(
+    ctx: &Ctx,
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+) -> Result<(), ConfigError> {
+    // A forwarded request has the values of the forwarding broker (see `with_current_keys`), which
+    // the controller ignores.
+    if ctx.connection.is_forwarded {
+        return Ok(());
+    }
+
+    for change in changes.iter().filter(|change| is_key(&change.key)) {
+        let current = image.configs.value(resource, &change.key);
+        if current != change.value.as_deref() {
+            // The error of a missing permission takes precedence.
+            authorize_change(ctx)?;
+            return Err(ConfigError::invalid(format!(
+                "AlterConfigs cannot change {}. Omit the key to keep its value, or use \
+                 IncrementalAlterConfigs.",
+                change.key
+            )));
+        }
+    }
+
+    Ok(())
+}
+
+fn authorize_change(ctx: &Ctx) -> Result<(), ConfigError> {
     if !ctx.authorize_cluster(Operation::Alter) {
         return Err(ConfigError {
             code: ErrorCode::ClusterAuthorizationFailed,
@@ -64,21 +100,6 @@ pub(super) fn check(
                  needs Alter on the cluster."
             ),
         });
-    }
-
-    if replaces_all {
-        return Err(ConfigError::invalid(format!(
-            "AlterConfigs cannot change {}. Omit the key to keep its value, or use \
-             IncrementalAlterConfigs.",
-            first.key
-        )));
-    }
-
-    let is_per_broker = !resource.name.is_empty();
-    for change in changed.filter(|change| change.op != Op::Delete) {
-        validate_broker_op(change)?;
-        let value = change.value.as_deref().unwrap_or_default();
-        validate(&change.key, value, is_per_broker)?;
     }
 
     Ok(())

@@ -4,7 +4,8 @@
 //!
 //! 1. [`split_request`] validates each resource on the receiving node. Invalid resources and
 //!    changes of log levels get their result there.
-//! 2. The remaining resources go to the controller, which is in this process or on another node.
+//! 2. [`check_stores`] tests the TLS key stores that a change refers to. The remaining resources
+//!    then go to the controller, which is in this process or on another node.
 //! 3. [`merge`] combines both kinds of results, in the order of the request.
 //!
 //! Broker configs with the prefix `ottla.balancer.` control Ottla's *balancer*, which moves
@@ -171,6 +172,356 @@ fn split_request(ctx: &Ctx, alteration: Alteration) -> SplitRequest {
     split
 }
 
+/// Returns the type and name of the resources that occur more than once.
+fn duplicate_resources(resources: &[RequestedResource]) -> BTreeSet<(i8, String)> {
+    let mut seen = BTreeSet::new();
+    let mut duplicates = BTreeSet::new();
+    for resource in resources {
+        if !seen.insert((resource.kind, resource.name.as_str())) {
+            duplicates.insert((resource.kind, resource.name.clone()));
+        }
+    }
+    duplicates
+}
+
+/// A resource whose changes have passed the checks of this node.
+struct CheckedResource {
+    resource: ConfigResource,
+    changes: Vec<Change>,
+    /// Effective configuration of this node after the change, if the change may affect its TLS keys
+    /// and certificates.
+    tls_config: Option<EffectiveConfig>,
+}
+
+/// Authorizes and validates the changes of a resource that the controller stores.
+fn check_resource(
+    ctx: &Ctx,
+    image: &Image,
+    requested: &RequestedResource,
+    replaces_all: bool,
+) -> Result<CheckedResource, ConfigError> {
+    check_keys(requested)?;
+
+    let Some(kind) = ConfigKind::from_code(requested.kind) else {
+        return Err(ConfigError::bad_request(format!(
+            "Unknown resource type {}",
+            requested.kind
+        )));
+    };
+
+    // Authorize first, because the errors of the validation reveal parts of the broker's
+    // configuration.
+    authorize(ctx, Operation::AlterConfigs, Some(kind), &requested.name)?;
+
+    let changes = requested
+        .keys
+        .iter()
+        .map(parse_change)
+        .collect::<Result<Vec<_>, _>>()?;
+    let resource = ConfigResource::new(kind, requested.name.as_str());
+    let tls_config = match kind {
+        ConfigKind::Broker => check_broker(ctx, image, &resource, &changes, replaces_all)?,
+        _ => None,
+    };
+
+    Ok(CheckedResource {
+        resource,
+        changes,
+        tls_config,
+    })
+}
+
+/// Validates the changes of a broker resource as far as this node can.
+///
+/// The key stores cannot be validated here, because opening them may block. If the changes can
+/// affect them, this returns the resulting configuration for [`check_stores`].
+fn check_broker(
+    ctx: &Ctx,
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+    replaces_all: bool,
+) -> Result<Option<EffectiveConfig>, ConfigError> {
+    balancer::check(ctx, image, resource, changes, replaces_all)?;
+
+    if ctx.connection.listener.is_controller && !ctx.connection.is_forwarded {
+        check_on_controller(image, resource, changes)?;
+    }
+
+    // The keys of the balancer do not affect the configuration of a node. A request with only such
+    // keys skips the validation below, so that it does not fail because of an invalid value that
+    // another key already has.
+    let is_only_balancer =
+        !replaces_all && !changes.is_empty() && changes.iter().all(|change| is_key(&change.key));
+    if is_only_balancer {
+        return Ok(None);
+    }
+
+    // The broker that has forwarded a change has validated it already.
+    if ctx.connection.is_forwarded {
+        return Ok(None);
+    }
+
+    // The result depends on the configuration file of the target, and a controller has only its
+    // own.
+    if ctx.connection.listener.is_controller && is_for_other_nodes(ctx, resource) {
+        return Ok(None);
+    }
+
+    let config = config_after_changes(ctx, image, resource, changes, replaces_all)?;
+    let is_per_broker = !resource.name.is_empty();
+    let has_tls_listeners = !ctx.node.tls.is_empty();
+    let may_affect_tls = is_per_broker && has_tls_listeners;
+    Ok(may_affect_tls.then_some(config))
+}
+
+/// Validates changes that a client has sent directly to a controller, so that no broker has checked
+/// them.
+fn check_on_controller(
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+) -> Result<(), ConfigError> {
+    check_only_uncordons(image, resource, changes)?;
+
+    // A broker would ignore an invalid value and fall back to its configuration file, losing
+    // the previous dynamic value.
+    let sets = changes.iter().filter(|change| change.op == Op::Set);
+    for change in sets.clone() {
+        validate_broker_op(change)?;
+    }
+
+    let values = sets.filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
+    let is_per_broker = !resource.name.is_empty();
+    validate_broker_values(&values.collect(), is_per_broker)?;
+    Ok(())
+}
+
+/// Rejects duplicate keys, and null values for all operations except DELETE.
+fn check_keys(resource: &RequestedResource) -> Result<(), ConfigError> {
+    let mut seen = BTreeSet::new();
+    for key in &resource.keys {
+        if !seen.insert(key.name.as_str()) {
+            return Err(ConfigError::bad_request(
+                "Error due to duplicate config keys",
+            ));
+        }
+    }
+
+    let is_null =
+        |key: &&RequestedKey| key.value.is_none() && Op::from_code(key.op) != Some(Op::Delete);
+    let nulls: Vec<&str> = resource
+        .keys
+        .iter()
+        .filter(is_null)
+        .map(|key| key.name.as_str())
+        .collect();
+    if !nulls.is_empty() {
+        return Err(ConfigError::bad_request(format!(
+            "Null value not supported for : {}",
+            nulls.join(", ")
+        )));
+    }
+
+    Ok(())
+}
+
+fn parse_change(key: &RequestedKey) -> Result<Change, ConfigError> {
+    let Some(op) = Op::from_code(key.op) else {
+        return Err(ConfigError::bad_request(format!(
+            "Unknown operations type {}",
+            key.op
+        )));
+    };
+
+    Ok(Change {
+        key: key.name.clone(),
+        op,
+        value: key.value.clone(),
+    })
+}
+
+/// Returns whether a broker resource applies only to other nodes than this one.
+fn is_for_other_nodes(ctx: &Ctx, resource: &ConfigResource) -> bool {
+    let config = &ctx.node.config;
+
+    // The empty name stands for the defaults of all brokers.
+    if resource.name.is_empty() {
+        return !config.is_broker;
+    }
+
+    match resource.name.parse::<i32>() {
+        Ok(id) => id != config.node_id,
+        // `check_is_this_node` rejects this name later.
+        Err(_) => false,
+    }
+}
+
+/// Rejects additions to `cordoned.log.dirs`, because a controller does not know the paths of a
+/// broker (KIP-1066).
+fn check_only_uncordons(
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+) -> Result<(), ConfigError> {
+    const KEY: &str = "cordoned.log.dirs";
+    let Some(change) = changes.iter().find(|change| change.key == KEY) else {
+        return Ok(());
+    };
+
+    let before = dynamic_configs(image, resource).get(KEY).copied();
+    let after = apply(Scope::Broker, before, change)?.unwrap_or_default();
+    let cordoned: Vec<&str> = before
+        .unwrap_or_default()
+        .split(',')
+        .map(str::trim)
+        .collect();
+    let adds_nothing = after
+        .split(',')
+        .map(str::trim)
+        .all(|dir| dir.is_empty() || cordoned.contains(&dir));
+    if adds_nothing {
+        return Ok(());
+    }
+
+    Err(ConfigError {
+        code: ErrorCode::InvalidConfig,
+        message: format!(
+            "A controller can only remove directories from {KEY}. To add one, send the request to \
+             the broker."
+        ),
+    })
+}
+
+/// Computes and validates the configuration of this node after a change. Only the broker itself
+/// can, because the result depends on its configuration file.
+fn config_after_changes(
+    ctx: &Ctx,
+    image: &Image,
+    resource: &ConfigResource,
+    changes: &[Change],
+    replaces_all: bool,
+) -> Result<EffectiveConfig, ConfigError> {
+    let is_per_broker = !resource.name.is_empty();
+    if is_per_broker {
+        check_is_this_node(ctx, &resource.name, "broker")?;
+    }
+
+    // AlterConfigs starts from an empty configuration.
+    let mut dynamic = if replaces_all {
+        BTreeMap::new()
+    } else {
+        dynamic_configs(image, resource)
+    };
+
+    // `dynamic` only borrows its values, so this list owns the new ones.
+    let mut new_values = Vec::new();
+    for change in changes {
+        validate_broker_op(change)?;
+
+        let key = change.key.as_str();
+        let current = dynamic.remove(key);
+        if let Some(value) = apply(Scope::Broker, current, change)? {
+            new_values.push((key, value));
+        }
+    }
+    dynamic.extend(new_values.iter().map(|(key, value)| (*key, value.as_str())));
+
+    validate_broker(&dynamic, is_per_broker, &effective(ctx, image))
+}
+
+/// Checks that a resource name is the id of this node. `noun` is the word for it in the error.
+fn check_is_this_node(ctx: &Ctx, name: &str, noun: &str) -> Result<(), ConfigError> {
+    let expected = ctx.node.config.node_id;
+    match name.parse::<i32>() {
+        Ok(id) if id == expected => Ok(()),
+        Ok(_) => Err(ConfigError::bad_request(format!(
+            "Unexpected {noun} id, expected {expected}, but received {name}"
+        ))),
+        Err(_) => Err(ConfigError::bad_request(format!(
+            "Node id must be an integer, but it is: {name}"
+        ))),
+    }
+}
+
+/// Changes log levels. The change applies immediately, only to this process, and is not persisted.
+fn change_levels(
+    ctx: &Ctx,
+    resource: &RequestedResource,
+    validate_only: bool,
+) -> Result<(), ConfigError> {
+    check_keys(resource)?;
+
+    // On controller listeners, only brokers send requests to change log levels.
+    let operation = if ctx.connection.listener.is_controller {
+        Operation::ClusterAction
+    } else {
+        Operation::AlterConfigs
+    };
+    authorize(ctx, operation, None, &resource.name)?;
+    check_is_this_node(ctx, &resource.name, "node")?;
+
+    let changes = resource
+        .keys
+        .iter()
+        .map(level_change)
+        .collect::<Result<Vec<_>, _>>()?;
+    if validate_only {
+        return Ok(());
+    }
+
+    for (name, level) in changes {
+        if loggers::set(name, level) {
+            tracing::warn!(logger = name, level, "log level changed")
+        } else {
+            tracing::error!(logger = name, level, "failed to change log level")
+        }
+    }
+
+    Ok(())
+}
+
+/// Returns the logger and its new level; `None` removes the level.
+fn level_change(key: &RequestedKey) -> Result<(&str, Option<&'static str>), ConfigError> {
+    let name = key.name.as_str();
+    let op = Op::from_code(key.op);
+    if matches!(op, Some(Op::Set | Op::Delete)) && !loggers::exists(name) {
+        return Err(ConfigError::invalid(format!(
+            "Logger {name} does not exist!"
+        )));
+    }
+
+    match op {
+        Some(Op::Set) => {
+            let value = key.value.as_deref().unwrap_or_default();
+            match loggers::LEVELS
+                .iter()
+                .copied()
+                .find(|level| *level == value)
+            {
+                Some(level) => Ok((name, Some(level))),
+                None => Err(ConfigError::invalid(format!(
+                    "Cannot set the log level of {name} to {value} as it is not a supported log \
+                     level. Valid log levels are {}",
+                    loggers::LEVELS.join(", ")
+                ))),
+            }
+        }
+        Some(Op::Delete) if name == loggers::ROOT => Err(ConfigError::bad_request(
+            "Removing the log level of the root logger is not allowed",
+        )),
+        Some(Op::Delete) => Ok((name, None)),
+        Some(op @ (Op::Append | Op::Subtract)) => Err(ConfigError::bad_request(format!(
+            "{} operation is not allowed for the BROKER_LOGGER resource",
+            op.name()
+        ))),
+        None => Err(ConfigError::bad_request(format!(
+            "Unknown operation type {} is not allowed for the BROKER_LOGGER resource",
+            key.op
+        ))),
+    }
+}
+
 /// Before a change is written, opens the key stores that it refers to, so that the response
 /// contains the error if they are unusable. May wait for the disk.
 async fn check_stores(ctx: &Ctx, split: &mut SplitRequest) {
@@ -280,342 +631,4 @@ fn merge(split: SplitRequest, change_results: ChangeResults) -> Vec<ResourceResu
         .into_iter()
         .map(|outcome| outcome.unwrap_or_else(missing))
         .collect()
-}
-
-/// Returns the type and name of the resources that occur more than once.
-fn duplicate_resources(resources: &[RequestedResource]) -> BTreeSet<(i8, String)> {
-    let mut seen = BTreeSet::new();
-    let mut duplicates = BTreeSet::new();
-    for resource in resources {
-        if !seen.insert((resource.kind, resource.name.as_str())) {
-            duplicates.insert((resource.kind, resource.name.clone()));
-        }
-    }
-    duplicates
-}
-
-/// A resource whose changes have passed the checks of this node.
-struct CheckedResource {
-    resource: ConfigResource,
-    changes: Vec<Change>,
-    /// Effective configuration of this node after the change, if the change may affect its TLS keys
-    /// and certificates.
-    tls_config: Option<EffectiveConfig>,
-}
-
-/// Authorizes and validates the changes of a resource that the controller stores.
-fn check_resource(
-    ctx: &Ctx,
-    image: &Image,
-    requested: &RequestedResource,
-    replaces_all: bool,
-) -> Result<CheckedResource, ConfigError> {
-    check_keys(requested)?;
-
-    let Some(kind) = ConfigKind::from_code(requested.kind) else {
-        return Err(ConfigError::bad_request(format!(
-            "Unknown resource type {}",
-            requested.kind
-        )));
-    };
-
-    // Authorize first, because the errors of the validation reveal parts of the broker's
-    // configuration.
-    authorize(ctx, Operation::AlterConfigs, Some(kind), &requested.name)?;
-
-    let changes = requested
-        .keys
-        .iter()
-        .map(parse_change)
-        .collect::<Result<Vec<_>, _>>()?;
-    let resource = ConfigResource::new(kind, requested.name.as_str());
-    let tls_config = match kind {
-        ConfigKind::Broker => check_broker(ctx, image, &resource, &changes, replaces_all)?,
-        _ => None,
-    };
-
-    Ok(CheckedResource {
-        resource,
-        changes,
-        tls_config,
-    })
-}
-
-/// Validates the changes of a broker resource as far as this node can. Returns the configuration
-/// that this node would have afterwards, if its key stores must be checked: the change is for this
-/// node instead of the defaults of all brokers, and the node has TLS listeners.
-fn check_broker(
-    ctx: &Ctx,
-    image: &Image,
-    resource: &ConfigResource,
-    changes: &[Change],
-    replaces_all: bool,
-) -> Result<Option<EffectiveConfig>, ConfigError> {
-    balancer::check(ctx, image, resource, changes, replaces_all)?;
-
-    if ctx.connection.listener.is_controller && !ctx.connection.is_forwarded {
-        check_on_controller(image, resource, changes)?;
-    }
-
-    // The keys of the balancer do not affect the configuration of a node. A request with only such
-    // keys skips the validation below, so that it does not fail because of an invalid value that
-    // another key already has.
-    let is_only_balancer =
-        !replaces_all && !changes.is_empty() && changes.iter().all(|change| is_key(&change.key));
-    if is_only_balancer || is_for_other_broker(ctx, resource) {
-        return Ok(None);
-    }
-
-    let config = config_after_changes(ctx, image, resource, changes, replaces_all)?;
-    let may_affect_tls = !resource.name.is_empty() && !ctx.node.tls.is_empty();
-    Ok(may_affect_tls.then_some(config))
-}
-
-/// Validates changes that a client has sent directly to a controller, so that no broker has checked
-/// them.
-fn check_on_controller(
-    image: &Image,
-    resource: &ConfigResource,
-    changes: &[Change],
-) -> Result<(), ConfigError> {
-    check_only_uncordons(image, resource, changes)?;
-
-    // A broker would ignore an invalid value and fall back to its configuration file, losing
-    // the previous dynamic value.
-    let sets = changes.iter().filter(|change| change.op == Op::Set);
-    for change in sets.clone() {
-        validate_broker_op(change)?;
-    }
-
-    let values = sets.filter_map(|change| Some((change.key.as_str(), change.value.as_deref()?)));
-    let is_per_broker = !resource.name.is_empty();
-    validate_broker_values(&values.collect(), is_per_broker)?;
-    Ok(())
-}
-
-/// Rejects duplicate keys, and null values for all operations except DELETE.
-fn check_keys(resource: &RequestedResource) -> Result<(), ConfigError> {
-    let mut seen = BTreeSet::new();
-    for key in &resource.keys {
-        if !seen.insert(key.name.as_str()) {
-            return Err(ConfigError::bad_request(
-                "Error due to duplicate config keys",
-            ));
-        }
-    }
-
-    let is_null =
-        |key: &&RequestedKey| key.value.is_none() && Op::from_code(key.op) != Some(Op::Delete);
-    let nulls: Vec<&str> = resource
-        .keys
-        .iter()
-        .filter(is_null)
-        .map(|key| key.name.as_str())
-        .collect();
-    if !nulls.is_empty() {
-        return Err(ConfigError::bad_request(format!(
-            "Null value not supported for : {}",
-            nulls.join(", ")
-        )));
-    }
-
-    Ok(())
-}
-
-fn parse_change(key: &RequestedKey) -> Result<Change, ConfigError> {
-    let Some(op) = Op::from_code(key.op) else {
-        return Err(ConfigError::bad_request(format!(
-            "Unknown operations type {}",
-            key.op
-        )));
-    };
-
-    Ok(Change {
-        key: key.name.clone(),
-        op,
-        value: key.value.clone(),
-    })
-}
-
-/// Returns whether this node is a controller that must skip the validation of the resulting broker
-/// configuration. There are two cases:
-///
-/// - A broker has forwarded the change, and has validated it already.
-/// - A client has sent a change for another node directly to this controller. The result depends
-///   on the configuration file of that node, which the controller does not have.
-fn is_for_other_broker(ctx: &Ctx, resource: &ConfigResource) -> bool {
-    let config = &ctx.node.config;
-    let is_for_other = match resource.name.parse::<i32>() {
-        Ok(id) => id != config.node_id,
-        // The empty name stands for the defaults of all brokers. A node that is also a broker
-        // validates them against its own file. Any other name that is not a number fails in that
-        // validation.
-        Err(_) => resource.name.is_empty() && !config.is_broker,
-    };
-
-    ctx.connection.is_forwarded || (ctx.connection.listener.is_controller && is_for_other)
-}
-
-/// Rejects additions to `cordoned.log.dirs`, because a controller does not know the paths of a
-/// broker (KIP-1066).
-fn check_only_uncordons(
-    image: &Image,
-    resource: &ConfigResource,
-    changes: &[Change],
-) -> Result<(), ConfigError> {
-    const KEY: &str = "cordoned.log.dirs";
-    let Some(change) = changes.iter().find(|change| change.key == KEY) else {
-        return Ok(());
-    };
-
-    let before = dynamic_configs(image, resource).get(KEY).copied();
-    let after = apply(Scope::Broker, before, change)?.unwrap_or_default();
-    let cordoned: Vec<&str> = before
-        .unwrap_or_default()
-        .split(',')
-        .map(str::trim)
-        .collect();
-    let adds_nothing = after
-        .split(',')
-        .map(str::trim)
-        .all(|dir| dir.is_empty() || cordoned.contains(&dir));
-    if adds_nothing {
-        return Ok(());
-    }
-
-    Err(ConfigError {
-        code: ErrorCode::InvalidConfig,
-        message: format!(
-            "A controller can only remove directories from {KEY}. To add one, send the request to \
-             the broker."
-        ),
-    })
-}
-
-/// Computes and validates the configuration of this node after a change. Only the broker itself
-/// can, because the result depends on its configuration file.
-fn config_after_changes(
-    ctx: &Ctx,
-    image: &Image,
-    resource: &ConfigResource,
-    changes: &[Change],
-    replaces_all: bool,
-) -> Result<EffectiveConfig, ConfigError> {
-    let is_per_broker = !resource.name.is_empty();
-    if is_per_broker {
-        check_is_this_node(ctx, &resource.name, "broker")?;
-    }
-
-    // AlterConfigs starts from an empty configuration.
-    let mut dynamic = if replaces_all {
-        BTreeMap::new()
-    } else {
-        dynamic_configs(image, resource)
-    };
-
-    let mut new_values = Vec::new();
-    for change in changes {
-        validate_broker_op(change)?;
-
-        let key = change.key.as_str();
-        let current = dynamic.remove(key);
-        if let Some(value) = apply(Scope::Broker, current, change)? {
-            new_values.push((key, value));
-        }
-    }
-    dynamic.extend(new_values.iter().map(|(key, value)| (*key, value.as_str())));
-
-    validate_broker(&dynamic, is_per_broker, &effective(ctx, image))
-}
-
-/// Checks that a resource name is the id of this node. `noun` is the word for it in the error.
-fn check_is_this_node(ctx: &Ctx, name: &str, noun: &str) -> Result<(), ConfigError> {
-    let expected = ctx.node.config.node_id;
-    match name.parse::<i32>() {
-        Ok(id) if id == expected => Ok(()),
-        Ok(_) => Err(ConfigError::bad_request(format!(
-            "Unexpected {noun} id, expected {expected}, but received {name}"
-        ))),
-        Err(_) => Err(ConfigError::bad_request(format!(
-            "Node id must be an integer, but it is: {name}"
-        ))),
-    }
-}
-
-/// Changes log levels. The change applies immediately, only to this process, and is not persisted.
-fn change_levels(
-    ctx: &Ctx,
-    resource: &RequestedResource,
-    validate_only: bool,
-) -> Result<(), ConfigError> {
-    check_keys(resource)?;
-
-    // On controller listeners, only brokers send requests to change log levels.
-    let operation = if ctx.connection.listener.is_controller {
-        Operation::ClusterAction
-    } else {
-        Operation::AlterConfigs
-    };
-    authorize(ctx, operation, None, &resource.name)?;
-    check_is_this_node(ctx, &resource.name, "node")?;
-
-    let changes = resource
-        .keys
-        .iter()
-        .map(level_change)
-        .collect::<Result<Vec<_>, _>>()?;
-    if validate_only {
-        return Ok(());
-    }
-
-    for (name, level) in changes {
-        if loggers::set(name, level) {
-            tracing::warn!(logger = name, level, "log level changed")
-        } else {
-            tracing::error!(logger = name, level, "failed to change log level")
-        }
-    }
-
-    Ok(())
-}
-
-/// Returns the logger and its new level; `None` removes the level.
-fn level_change(key: &RequestedKey) -> Result<(&str, Option<&'static str>), ConfigError> {
-    let name = key.name.as_str();
-    let op = Op::from_code(key.op);
-    if matches!(op, Some(Op::Set | Op::Delete)) && !loggers::exists(name) {
-        return Err(ConfigError::invalid(format!(
-            "Logger {name} does not exist!"
-        )));
-    }
-
-    match op {
-        Some(Op::Set) => {
-            let value = key.value.as_deref().unwrap_or_default();
-            match loggers::LEVELS
-                .iter()
-                .copied()
-                .find(|level| *level == value)
-            {
-                Some(level) => Ok((name, Some(level))),
-                None => Err(ConfigError::invalid(format!(
-                    "Cannot set the log level of {name} to {value} as it is not a supported log \
-                     level. Valid log levels are {}",
-                    loggers::LEVELS.join(", ")
-                ))),
-            }
-        }
-        Some(Op::Delete) if name == loggers::ROOT => Err(ConfigError::bad_request(
-            "Removing the log level of the root logger is not allowed",
-        )),
-        Some(Op::Delete) => Ok((name, None)),
-        Some(op @ (Op::Append | Op::Subtract)) => Err(ConfigError::bad_request(format!(
-            "{} operation is not allowed for the BROKER_LOGGER resource",
-            op.name()
-        ))),
-        None => Err(ConfigError::bad_request(format!(
-            "Unknown operation type {} is not allowed for the BROKER_LOGGER resource",
-            key.op
-        ))),
-    }
 }

@@ -6,8 +6,18 @@
 //! also ends when the client sends a request other than Produce or Fetch, because that request
 //! waits for the response. After a failover, consumers need Metadata without delay.
 //!
-//! `fetch_session` determines the partitions of a request, `fetch_read` reads them, and
-//! `fetch_response` encodes the results.
+//! A fetch takes these steps:
+//!
+//! 1. `fetch_session` determines the partitions of the request, and `PlanOptions::plan` looks up
+//!    their replicas.
+//! 2. `Fetch::run` reads all partitions without waiting for a disk. Such a read is a *pass* (see
+//!    `fetch_read`).
+//! 3. If that pass is not sufficient, `Fetch::wait` repeats it after each change of a partition.
+//! 4. `Fetch::respond` updates the quota, the metrics and the session, and `fetch_response` encodes
+//!    the last pass.
+//!
+//! The fetch offsets of a follower are its *progress*. The leader records it once for each request
+//! and partition: after the first pass, or after the second one if the partition needs the disk.
 //!
 //! Ottla deviates from Kafka in these points:
 //!
@@ -199,17 +209,17 @@ impl Fetch {
             return MaybeReady::Now(self.respond(ctx, pass).into());
         }
 
-        // Partitions that need the disk have no result yet, so a follower's progress in them is
-        // recorded after the next read.
-        let unrecorded = if pass.would_block {
-            pass.unaccepted()
+        // A partition that needs the disk has failed in this pass, so the follower's progress in it
+        // is still unrecorded. The next pass may block, and records it.
+        let unrecorded_positions = if pass.would_block {
+            pass.failed_or_diverged_positions()
         } else {
             Vec::new()
         };
         let deadline = Instant::now() + Duration::from_millis(wait_ms);
         let is_large = self.is_large();
 
-        let response = Arc::new(self).wait(ctx.clone(), deadline, unrecorded);
+        let response = Arc::new(self).wait(ctx.clone(), deadline, unrecorded_positions);
         if is_large {
             MaybeReady::exclusive(response)
         } else {
@@ -246,79 +256,62 @@ impl Fetch {
         self.is_sufficient(pass) || (self.is_large() && self.context.is_superseded())
     }
 
-    /// Waits until there is enough data or the deadline passes. `unrecorded` contains the positions
-    /// of the partitions for which the progress of a follower is not recorded yet.
+    /// Waits until there is enough data or the deadline passes, and responds.
+    /// `unrecorded_positions` has the partitions in which the progress of a follower must still be
+    /// recorded.
     async fn wait(
-        mut self: Arc<Self>,
+        self: Arc<Self>,
         ctx: Ctx,
         deadline: Instant,
-        unrecorded: Vec<usize>,
+        unrecorded_positions: Vec<usize>,
     ) -> Response {
-        // The reader is registered before the partitions are read again, so no append is missed.
-        let reader = WaitingReader::new(self.plan.bound);
-        let mut registrations = register(&reader, &self.plan.replicas);
+        // An append between the first pass and the registration wakes no reader, so the partitions
+        // are read again before the wait.
+        let mut waiting = WaitingFetch::register(self);
+        waiting.add_changed_partitions(&ctx);
+        let mut pass = waiting.fetch.read(None).await;
+        waiting
+            .fetch
+            .plan
+            .record_follower_progress(&mut pass, unrecorded_positions);
 
-        // Two events of the session also wake the reader: the next fetch, which ends a large one,
-        // and a change of an idle partition.
-        if self.is_large() || self.context.has_idle() {
-            self.context.set_waiting_reader(&reader);
-        }
-
-        self.add_changed_partitions(&ctx, &reader, &mut registrations);
-        let mut pass = self.read(None).await;
-        self.plan.record_follower_progress(&mut pass, unrecorded);
-
-        while !self.can_end_wait(&pass) {
-            // The pass can hold a batch in memory, so it is not kept while waiting. A wait that
-            // ends therefore needs another read too.
+        while !waiting.fetch.can_end_wait(&pass) {
+            // The pass can hold a batch in memory, so it is not kept while waiting. Even the end of
+            // the wait therefore needs another read.
             let paused_until = pass.paused_until;
             drop(pass);
 
-            let wakeup = next_wakeup(&ctx, &reader, paused_until, deadline).await;
-            self.add_changed_partitions(&ctx, &reader, &mut registrations);
+            let wakeup = next_wakeup(&ctx, &waiting.reader, paused_until, deadline).await;
+            waiting.add_changed_partitions(&ctx);
 
             match wakeup {
-                Wakeup::Retry(new_batch) => pass = self.read(new_batch).await,
+                Wakeup::Retry(new_batch) => pass = waiting.fetch.read(new_batch).await,
                 Wakeup::EndOfWait => {
-                    pass = self.read(None).await;
+                    pass = waiting.fetch.read(None).await;
                     break;
                 }
             }
         }
 
-        drop(registrations);
-        self.respond(&ctx, pass).into()
+        drop(waiting.registrations);
+        waiting.fetch.respond(&ctx, pass).into()
     }
 
-    /// Adds the idle partitions of the session that have changed to this fetch.
-    ///
-    /// The fetch is shared with reads on blocking threads and therefore immutable. This replaces
-    /// `self` with a new fetch that has the added partitions at the end.
-    fn add_changed_partitions(
-        self: &mut Arc<Self>,
-        ctx: &Ctx,
-        reader: &Arc<WaitingReader>,
-        registrations: &mut Vec<Registration>,
-    ) {
-        let Some(context) = self.context.with_changed() else {
-            return;
-        };
-
-        let first_added = self.plan.partitions.len();
+    /// Returns a copy of this fetch that also has the idle partitions that have changed, at the
+    /// end. Returns `None` if none has changed.
+    fn with_changed_partitions(&self, ctx: &Ctx) -> Option<Self> {
+        let context = self.context.with_changed()?;
         let plan = ReadPlan {
             partitions: context.partitions.clone(),
             replicas: replicas(ctx, &self.plan.reader, &context.partitions),
             reader: self.plan.reader.clone(),
             ..self.plan
         };
-        *self = Arc::new(Self {
+        Some(Self {
             context,
             plan,
-            ..**self
-        });
-
-        let added = self.plan.replicas.get(first_added..).unwrap_or_default();
-        registrations.extend(register(reader, added));
+            ..*self
+        })
     }
 
     /// Reads the partitions, on a blocking thread if the disk is needed.
@@ -339,8 +332,8 @@ impl Fetch {
         }
     }
 
-    /// Counts the results in the counters of the connection. The connections of followers have
-    /// none.
+    /// Counts the results in the counters of the connection. It has counters only if one of its
+    /// requests has shown that it belongs to a client.
     fn update_client_counters(&self, ctx: &Ctx, pass: &ReadPass) {
         let Some(counters) = ctx.counters() else {
             return;
@@ -375,55 +368,50 @@ impl Fetch {
     }
 
     /// Builds the response from the last pass, and updates quotas, metrics and the session.
-    fn respond(&self, ctx: &Ctx, pass: ReadPass) -> Body {
+    fn respond(&self, ctx: &Ctx, mut pass: ReadPass) -> Body {
+        // The fetch quota applies only to consumers.
         if self.plan.reader.is_broker() {
-            self.respond_to_broker(ctx, pass)
-        } else {
-            self.respond_to_consumer(ctx, pass)
+            self.record_traffic(ctx, &pass);
+            return self.build_response(ctx, &mut pass);
         }
-    }
 
-    fn respond_to_broker(&self, ctx: &Ctx, mut pass: ReadPass) -> Body {
-        self.plan.record_metrics(&pass);
-        self.update_client_counters(ctx, &pass);
-
-        let session = self.update_session(ctx, &mut pass.partitions);
-        // Other brokers have the endpoints of the leaders in their metadata.
-        let _endpoints = handle_errors(ctx, &self.plan.partitions, &mut pass);
-
-        encode(
-            ctx.api_version,
-            &session,
-            &self.plan.partitions,
-            &mut pass.partitions,
-            &[],
-        )
-    }
-
-    fn respond_to_consumer(&self, ctx: &Ctx, mut pass: ReadPass) -> Body {
         let is_within_quota = ctx.try_charge_fetch(pass.bytes);
         if is_within_quota {
-            self.plan.record_metrics(&pass);
-            self.update_client_counters(ctx, &pass);
+            self.record_traffic(ctx, &pass);
         } else {
             // A throttled consumer gets an empty response.
             pass.partitions.clear();
             pass.bytes = 0;
         }
 
+        let body = self.build_response(ctx, &mut pass);
+        // The records are already charged to the quota, but not the rest of the response.
+        ctx.record_fetched(body.len().saturating_sub(pass.bytes));
+        body
+    }
+
+    fn record_traffic(&self, ctx: &Ctx, pass: &ReadPass) {
+        self.plan.record_metrics(pass);
+        self.update_client_counters(ctx, pass);
+    }
+
+    /// Updates the session with the results of `pass`, and encodes them.
+    fn build_response(&self, ctx: &Ctx, pass: &mut ReadPass) -> Body {
         let session = self.update_session(ctx, &mut pass.partitions);
-        let endpoints = handle_errors(ctx, &self.plan.partitions, &mut pass);
-        let body = encode(
+
+        let mut leader_endpoints = record_errors_and_leaders(ctx, &self.plan.partitions, pass);
+        // Other brokers have these endpoints in their metadata.
+        if self.plan.reader.is_broker() {
+            leader_endpoints.clear();
+        }
+
+        encode(
             ctx.api_version,
             &session,
             &self.plan.partitions,
             &mut pass.partitions,
-            &endpoints,
-        );
-
-        // The records are already charged to the quota, but not the rest of the response.
-        ctx.record_fetched(body.len().saturating_sub(pass.bytes));
-        body
+            &leader_endpoints,
+        )
     }
 
     /// Stores the results in the fetch session, and marks those that the response omits.
@@ -444,6 +432,53 @@ impl Fetch {
         }
 
         session
+    }
+}
+
+/// A fetch that is registered with its partitions, so that their changes wake it.
+struct WaitingFetch {
+    /// The partitions wake `reader` until these are dropped.
+    registrations: Vec<Registration>,
+    reader: Arc<WaitingReader>,
+    /// Shared with reads on blocking threads, so it is replaced instead of changed.
+    fetch: Arc<Fetch>,
+}
+
+impl WaitingFetch {
+    fn register(fetch: Arc<Fetch>) -> Self {
+        let reader = WaitingReader::new(fetch.plan.bound);
+        let registrations = register_reader(&reader, &fetch.plan.replicas);
+
+        // The session wakes the reader in two cases: its next fetch ends a large one, and an idle
+        // partition that changes must be added.
+        if fetch.is_large() || fetch.context.has_idle() {
+            fetch.context.set_waiting_reader(&reader);
+        }
+
+        Self {
+            registrations,
+            reader,
+            fetch,
+        }
+    }
+
+    /// Adds the idle partitions of the session that have changed, and registers with them.
+    fn add_changed_partitions(&mut self, ctx: &Ctx) {
+        let Some(extended) = self.fetch.with_changed_partitions(ctx) else {
+            return;
+        };
+
+        let first_added = self.fetch.plan.partitions.len();
+        self.fetch = Arc::new(extended);
+
+        let added = self
+            .fetch
+            .plan
+            .replicas
+            .get(first_added..)
+            .unwrap_or_default();
+        self.registrations
+            .extend(register_reader(&self.reader, added));
     }
 }
 
@@ -481,7 +516,7 @@ async fn next_wakeup(
 }
 
 /// Makes changes of these partitions wake `reader`, until the registrations are dropped.
-fn register(
+fn register_reader(
     reader: &Arc<WaitingReader>,
     replicas: &[Result<Arc<Partition>, ErrorCode>],
 ) -> Vec<Registration> {
@@ -494,10 +529,12 @@ fn register(
 
 /// Counts the errors, and adds the current leader to the results of partitions that the client must
 /// fetch from another broker. Returns the endpoints of these leaders.
-fn handle_errors(ctx: &Ctx, partitions: &[FetchPartition], pass: &mut ReadPass) -> Vec<Endpoint> {
-    // Every error sets `must_respond`, except that of a failed download. Most responses have
-    // neither flag and skip the search for errors.
-    if !pass.must_respond && !pass.awaits_remote {
+fn record_errors_and_leaders(
+    ctx: &Ctx,
+    partitions: &[FetchPartition],
+    pass: &mut ReadPass,
+) -> Vec<Endpoint> {
+    if !pass.may_have_errors() {
         return Vec::new();
     }
 
@@ -575,22 +612,47 @@ fn replicas(
     partitions: &[FetchPartition],
 ) -> Vec<Result<Arc<Partition>, ErrorCode>> {
     let image = ctx.node.image.load();
-    let mut permissions = Permissions {
-        ctx,
-        is_broker: reader.is_broker(),
-        last: None,
-    };
+    let has_authorizer = ctx.node.authorizer.is_some();
 
-    partitions
-        .iter()
-        .map(|FetchPartition { key, .. }| {
-            permissions.check(&image, &key.topic)?;
+    let mut replicas = Vec::with_capacity(partitions.len());
+    let mut previous_topic = None;
+    let mut is_allowed = true;
+    for FetchPartition { key, .. } in partitions {
+        // Adjacent partitions of a topic share its authorization.
+        if has_authorizer && previous_topic != Some(&key.topic) {
+            is_allowed = authorize_topic(ctx, &image, reader, &key.topic);
+        }
+        previous_topic = Some(&key.topic);
+
+        let replica = if is_allowed {
             match &key.topic {
                 TopicKey::Name(name) => partition_lookup::by_name(ctx, &image, name, key.index),
                 TopicKey::Id(id) => partition_lookup::by_id(ctx, &image, *id, key.index),
             }
-        })
-        .collect()
+        } else {
+            Err(ErrorCode::TopicAuthorizationFailed)
+        };
+        replicas.push(replica);
+    }
+    replicas
+}
+
+/// Returns whether the client may fetch a topic. Consumers need READ on the topic, and brokers need
+/// CLUSTER_ACTION on the cluster.
+fn authorize_topic(ctx: &Ctx, image: &Image, reader: &Reader, topic: &TopicKey) -> bool {
+    if reader.is_broker() {
+        return ctx.authorize_cluster(Operation::ClusterAction);
+    }
+
+    let may_read = |name: &str| ctx.authorize(Operation::Read, Resource::Topic, name);
+    match topic {
+        TopicKey::Name(name) => may_read(name),
+        TopicKey::Id(id) => match image.topics.by_id(*id) {
+            Some(topic) => may_read(&topic.name),
+            // An unknown topic id gets its error from the lookup of the partition.
+            None => true,
+        },
+    }
 }
 
 fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
@@ -611,55 +673,5 @@ fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
             rack: request.rack_id.to_string(),
             listener: ctx.connection.listener.name.clone(),
         }),
-    }
-}
-
-/// Fetch permissions: consumers need READ on each topic, other nodes CLUSTER_ACTION on the cluster.
-struct Permissions<'a> {
-    ctx: &'a Ctx,
-    is_broker: bool,
-    /// Result for the previous topic. Partitions of a topic are adjacent, so each topic is checked
-    /// once.
-    last: Option<(&'a TopicKey, bool)>,
-}
-
-impl<'a> Permissions<'a> {
-    /// Authorizes the fetch of a topic, and remembers the result for its next partition.
-    fn check(&mut self, image: &Image, topic: &'a TopicKey) -> Result<(), ErrorCode> {
-        if self.ctx.node.authorizer.is_none() {
-            return Ok(());
-        }
-
-        let is_allowed = match self.last {
-            Some((last, is_allowed)) if last == topic => is_allowed,
-            _ => self.authorize(image, topic),
-        };
-
-        // The key is replaced even by an equal one. A request can list a topic twice, with two
-        // copies of a long name. The next partitions share the copy of this key, and comparing keys
-        // that share a copy does not read the name.
-        self.last = Some((topic, is_allowed));
-
-        if is_allowed {
-            Ok(())
-        } else {
-            Err(ErrorCode::TopicAuthorizationFailed)
-        }
-    }
-
-    fn authorize(&self, image: &Image, topic: &TopicKey) -> bool {
-        if self.is_broker {
-            return self.ctx.authorize_cluster(Operation::ClusterAction);
-        }
-
-        let may_read = |name: &str| self.ctx.authorize(Operation::Read, Resource::Topic, name);
-        match topic {
-            TopicKey::Name(name) => may_read(name),
-            TopicKey::Id(id) => match image.topics.by_id(*id) {
-                Some(topic) => may_read(&topic.name),
-                // Unknown topic ids pass this check; they get their own error later.
-                None => true,
-            },
-        }
     }
 }

@@ -264,8 +264,14 @@ impl ReadPass {
         }
     }
 
+    /// Returns false if no partition has an error, without searching the results. A failed download
+    /// sets `awaits_remote`, and every other error sets `must_respond`.
+    pub fn may_have_errors(&self) -> bool {
+        self.must_respond || self.awaits_remote
+    }
+
     /// Returns the positions of the partitions whose fetch offsets were not accepted.
-    pub fn unaccepted(&self) -> Vec<usize> {
+    pub fn failed_or_diverged_positions(&self) -> Vec<usize> {
         self.partitions
             .iter()
             .enumerate()
@@ -276,12 +282,7 @@ impl ReadPass {
 
     /// Adds the result of the next partition, and includes it in the sizes and in `must_respond`.
     fn push(&mut self, result: PartitionResult) {
-        // A failed download appears as UNKNOWN_SERVER_ERROR. It does not end the wait, because the
-        // consumer would retry in a tight loop.
-        let is_deferred = self.awaits_remote && result.error == ErrorCode::UnknownServerError;
-        let is_rejected = !result.is_accepted() && !is_deferred;
-        self.must_respond |=
-            is_rejected || result.read.has_more || result.preferred_replica.is_some();
+        self.must_respond |= self.ends_wait(&result);
 
         self.bytes += result.read.records_bytes();
         if let Some(records) = &result.read.downloaded {
@@ -289,6 +290,19 @@ impl ReadPass {
         }
 
         self.partitions.push(result);
+    }
+
+    /// Returns whether the client must get this result without waiting for more records.
+    fn ends_wait(&self, result: &PartitionResult) -> bool {
+        if result.read.has_more || result.preferred_replica.is_some() {
+            return true;
+        }
+
+        // A failed download sets `awaits_remote`, and has the code UNKNOWN_SERVER_ERROR. Unlike
+        // other errors, it does not end the wait, because the consumer would retry in a tight loop.
+        let is_failed_download =
+            self.awaits_remote && result.error == ErrorCode::UnknownServerError;
+        !result.is_accepted() && !is_failed_download
     }
 
     /// Reads a partition. If it has to wait for a disk, a download or a throttle, that is recorded
@@ -318,8 +332,8 @@ impl ReadPass {
             }
         };
 
-        // As in Kafka, the list of aborted transactions is null if the first batch does not fit.
-        // That does not apply if there was no room for records at all.
+        // As in Kafka, the list of aborted transactions is null if the response had room for some
+        // bytes of this partition, but not for its first batch.
         if result.read.first_batch_too_large && has_room {
             result.read.aborted = None;
         }
@@ -390,20 +404,19 @@ impl ReadPass {
         replica: &Arc<Partition>,
         request: &ReadRequest<'_>,
     ) -> Result<PartitionResult, ReplicaError> {
-        let records = match replica.read(request) {
-            Err(ReplicaError::Read(ReadError::Tiered)) => {
-                match self.read_remote(replica, &request.options) {
-                    // A repair takes an empty response, or the error of a failed download, to mean
-                    // that this replica does not have the records. They are in remote storage, so
-                    // it gets `RemotePending` instead.
-                    Err(ReplicaError::Remote(_)) => Err(ReplicaError::RemotePending),
-                    remote => remote,
-                }
-            }
-            local => local,
-        };
+        let mut outcome = replica.read(request);
 
-        match records {
+        if matches!(outcome, Err(ReplicaError::Read(ReadError::Tiered))) {
+            outcome = self.read_remote(replica, &request.options);
+
+            // The error of a failed download would tell the repair that this replica does not have
+            // the records. They are in remote storage, so the download is reported as pending.
+            if matches!(outcome, Err(ReplicaError::Remote(_))) {
+                return Err(ReplicaError::RemotePending);
+            }
+        }
+
+        match outcome {
             Ok(records) => Ok(PartitionResult::new(records)),
             Err(error) => missing_for_repair(error),
         }
@@ -431,24 +444,25 @@ impl ReadPass {
     }
 }
 
-/// Rejects the fetch of a broker that is not a replica of the partition. Errors of the leadership
-/// and of the leader epoch take precedence. Otherwise the error is UNKNOWN_LEADER_EPOCH, or
-/// NOT_LEADER_OR_FOLLOWER for a request without an epoch.
+/// Rejects the fetch of a broker that is not a replica of the partition.
 fn check_follower(
     replica: &Partition,
     follower_id: i32,
     leader_epoch: i32,
 ) -> Result<(), ReplicaError> {
-    let Err(error) = replica.check_replica(follower_id) else {
-        return Ok(());
-    };
+    if let Err(not_a_replica) = replica.check_replica(follower_id) {
+        // Errors of the leadership and of the leader epoch take precedence.
+        replica.check_leader(leader_epoch)?;
 
-    replica.check_leader(leader_epoch)?;
-    if leader_epoch == NO_EPOCH {
-        Err(ReplicaError::NotLeader)
-    } else {
-        Err(error)
+        // `not_a_replica` is sent as UNKNOWN_LEADER_EPOCH, which does not suit a request without an
+        // epoch.
+        if leader_epoch == NO_EPOCH {
+            return Err(ReplicaError::NotLeader);
+        }
+        return Err(not_a_replica);
     }
+
+    Ok(())
 }
 
 /// Refers a consumer to a replica in its rack, if there is a suitable one. The consumer then gets
@@ -806,9 +820,10 @@ mod tests {
         assert!(first.would_block);
 
         assert_eq!(high_watermarks(), [0, 10]);
-        assert_eq!(first.unaccepted(), [0]);
+        let unrecorded = first.failed_or_diverged_positions();
+        assert_eq!(unrecorded, [0]);
 
-        plan.record_follower_progress(&mut read_blocking(&plan, None), first.unaccepted());
+        plan.record_follower_progress(&mut read_blocking(&plan, None), unrecorded);
         assert_eq!(high_watermarks(), [10, 10]);
     }
 

@@ -15,12 +15,15 @@
 //! between, for example on a new connection. That advances the epoch and *supersedes* the earlier
 //! fetch, which no longer changes the session and responds with an error.
 //!
+//! A session never stores an *overlong* topic name, which is longer than that of any valid topic.
+//! Each response would repeat the name, and each change would hash it once for each partition. A
+//! request with such a name is served without a session.
+//!
 //! [`super::fetch_session_cache`] stores the sessions and evicts them when it is full.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::{Arc, Weak};
 
-use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
 use ottla_base::limits::TOPIC_NAME_LENGTH_MAX;
 use ottla_replica::WaitingReader;
@@ -31,6 +34,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::fetch_read::PartitionResult;
 use super::fetch_session_cache::FetchSessionCache;
 use super::fetch_session_idle::{FollowerResponse, IdlePartitions, SessionPartition};
+use super::fetch_session_merge::{merge, merge_with_long_names};
 
 /// Session id of a fetch without a session.
 pub const NO_SESSION: i32 = 0;
@@ -40,229 +44,10 @@ const INITIAL_EPOCH: i32 = 0;
 /// names.
 const FINAL_EPOCH: i32 = -1;
 
-/// Up to this number of changed partitions, searching the list for each is faster than hashing all
-/// partitions.
-const SEARCHED_MAX: usize = 16;
-
 /// Maximum number of denied or unknown partitions in a session. Every response repeats their
 /// errors, so with more, a small request of a client without ACLs would cause a large response and
 /// many log lines.
 const INACCESSIBLE_MAX: usize = 16;
-
-/// The part of a partition's last response that determines whether the next one includes the
-/// partition.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LastResponse {
-    high_watermark: i64,
-    log_start_offset: i64,
-    has_records: bool,
-}
-
-impl LastResponse {
-    /// The state before the first response. No successful read has these offsets, so that response
-    /// includes the partition.
-    const NONE: Self = Self {
-        high_watermark: -1,
-        log_start_offset: -1,
-        has_records: false,
-    };
-
-    /// Returns the state after a response with this result.
-    fn of(result: &PartitionResult) -> Self {
-        // The first successful read after an error must count as a change.
-        let high_watermark = if result.error == ErrorCode::None {
-            result.read.high_watermark
-        } else {
-            Self::NONE.high_watermark
-        };
-
-        Self {
-            high_watermark,
-            log_start_offset: result.read.log_start_offset,
-            has_records: result.read.records_bytes() > 0,
-        }
-    }
-
-    /// Returns whether the next response must include this result of the partition. A change of
-    /// only the last stable offset does not count.
-    fn must_include(self, result: &PartitionResult) -> bool {
-        let has_moved = self.high_watermark != result.read.high_watermark
-            || self.log_start_offset != result.read.log_start_offset;
-        let is_error = result.error != ErrorCode::None;
-        let has_records = result.read.records_bytes() > 0;
-        let is_referral =
-            result.read.diverging_epoch.is_some() || result.preferred_replica.is_some();
-
-        has_moved || is_error || has_records || is_referral
-    }
-}
-
-/// A fetch session.
-#[derive(Debug)]
-pub struct FetchSession {
-    pub id: i32,
-    uses_topic_ids: bool,
-    is_from_follower: bool,
-    /// Expected epoch of the next request.
-    epoch: i32,
-
-    /// Active partitions in fetch order, without duplicates. Shared with the fetches in progress,
-    /// so an incremental fetch without changes does not copy them.
-    partitions: Arc<Vec<FetchPartition>>,
-    /// Last response for each of the active partitions.
-    responses: Vec<LastResponse>,
-    idle: IdlePartitions,
-
-    /// The fetch of this session that is waiting for records. Set only if the session has idle
-    /// partitions, or if that fetch is *large*: it has so many partitions that its memory matters.
-    ///
-    /// The next fetch of the session wakes this reader, and a large fetch then ends. A client
-    /// therefore cannot accumulate large waiting fetches by using one session on many connections.
-    waiting: Weak<WaitingReader>,
-}
-
-impl FetchSession {
-    pub fn len(&self) -> usize {
-        self.partitions.len() + self.idle.len()
-    }
-
-    /// Adds formerly idle partitions at the end of the active ones.
-    fn activate(&mut self, partitions: Vec<SessionPartition>) {
-        for (partition, last) in partitions {
-            Arc::make_mut(&mut self.partitions).push(partition);
-            self.responses.push(last);
-        }
-    }
-
-    /// Activates the idle partitions that the request contains or forgets, and those that must be
-    /// read again.
-    fn activate_for(&mut self, request: &FetchRequest, now_ms: i64) {
-        let requested = request.partitions.iter().map(|partition| &partition.key);
-        let named = requested.chain(&request.forgotten);
-
-        let mut partitions = self.idle.take_changed();
-        partitions.extend(named.filter_map(|key| self.idle.take(key)));
-        partitions.extend(self.idle.take_expired(now_ms));
-
-        self.activate(partitions);
-    }
-
-    /// Removes the partitions that the client no longer fetches. They must be active.
-    fn forget(&mut self, keys: &HashSet<PartitionKey>) {
-        let partitions = Arc::make_mut(&mut self.partitions);
-        retain_active(partitions, &mut self.responses, |_, partition, _| {
-            !keys.contains(&partition.key)
-        });
-    }
-
-    /// Moves the active partitions in which the follower has everything to the idle set.
-    fn deactivate_idle(&mut self, response: FollowerResponse<'_>) {
-        let partitions = Arc::make_mut(&mut self.partitions);
-        let idle = &mut self.idle;
-        retain_active(
-            partitions,
-            &mut self.responses,
-            |position, partition, last| {
-                let has_become_idle = idle.add((partition.clone(), last), response, position);
-                !has_become_idle
-            },
-        );
-    }
-
-    /// Moves partitions that returned records to the end, so that busy partitions do not starve the
-    /// others.
-    fn move_busy_to_end(&mut self) {
-        let busy_count = self
-            .responses
-            .iter()
-            .filter(|last| last.has_records)
-            .count();
-        // If no partition or every partition is busy, the order stays the same.
-        if busy_count == 0 || busy_count == self.partitions.len() {
-            return;
-        }
-
-        let partitions = Arc::unwrap_or_clone(std::mem::take(&mut self.partitions));
-        let all = partitions.into_iter().zip(self.responses.drain(..));
-        let (busy, others): (Vec<_>, Vec<_>) = all.partition(|(_, last)| last.has_records);
-
-        let (partitions, responses) = others.into_iter().chain(busy).unzip();
-        self.partitions = Arc::new(partitions);
-        self.responses = responses;
-    }
-}
-
-/// Like `Vec::retain`, for the active partitions and their last responses, which stay parallel. The
-/// first argument of `keep` is the position before any removal.
-fn retain_active(
-    partitions: &mut Vec<FetchPartition>,
-    responses: &mut Vec<LastResponse>,
-    mut keep: impl FnMut(usize, &FetchPartition, LastResponse) -> bool,
-) {
-    let mut kept = 0;
-    for position in 0..partitions.len() {
-        let is_kept = keep(position, &partitions[position], responses[position]);
-        if is_kept {
-            partitions.swap(kept, position);
-            responses.swap(kept, position);
-            kept += 1;
-        }
-    }
-
-    partitions.truncate(kept);
-    responses.truncate(kept);
-}
-
-/// Adds partitions at the end of the list, or replaces their parameters in place.
-fn merge(partitions: &mut Vec<FetchPartition>, changes: Vec<FetchPartition>) {
-    let mut positions = (changes.len() > SEARCHED_MAX).then(|| positions_by_key(partitions));
-
-    for change in changes {
-        // A new partition gets the position after the last one.
-        let end = partitions.len();
-        let position = match &mut positions {
-            Some(positions) => *positions.entry(change.key.clone()).or_insert(end),
-            None => partitions
-                .iter()
-                .position(|partition| partition.key == change.key)
-                .unwrap_or(end),
-        };
-
-        match partitions.get_mut(position) {
-            Some(existing) => replace_parameters(existing, change),
-            None => push_detached(partitions, change),
-        }
-    }
-}
-
-fn positions_by_key(partitions: &[FetchPartition]) -> HashMap<PartitionKey, usize> {
-    partitions
-        .iter()
-        .enumerate()
-        .map(|(position, partition)| (partition.key.clone(), position))
-        .collect()
-}
-
-/// Replaces everything except the key. The keys are equal, but the topic name in `change` may
-/// point into the request buffer, which the session must not keep alive.
-#[inline]
-fn replace_parameters(existing: &mut FetchPartition, change: FetchPartition) {
-    let key = existing.key.clone();
-    *existing = FetchPartition { key, ..change };
-}
-
-/// Adds a partition with a copy of its topic name. A session outlives the request, and a reference
-/// to the name would keep the whole request or its read buffer in memory. Partitions of the same
-/// topic share a copy.
-fn push_detached(partitions: &mut Vec<FetchPartition>, mut partition: FetchPartition) {
-    if let TopicKey::Name(name) = &partition.key.topic {
-        partition.key.topic = match partitions.last() {
-            Some(last) if last.key.topic == partition.key.topic => last.key.topic.clone(),
-            _ => TopicKey::Name(StrBytes::from_string(name.to_string())),
-        };
-    }
-    partitions.push(partition);
-}
 
 /// Session handling of one fetch, from request to response.
 pub struct FetchContext {
@@ -277,16 +62,22 @@ enum SessionUse {
     /// A fetch without a session.
     None,
     /// A full fetch. The response may create a session.
-    Create {
-        uses_topic_ids: bool,
-        is_from_follower: bool,
-    },
-    /// An incremental fetch, with the epoch of the next one.
+    Create(Client),
+    /// An incremental fetch.
     Continue {
         session: Arc<Mutex<FetchSession>>,
+        /// Epoch of the session after this request. Any other value shows that a later fetch has
+        /// superseded this one.
         epoch: i32,
         has_idle: bool,
     },
+}
+
+/// Properties of the client of a session, which its full fetch determines.
+#[derive(Clone, Copy, Debug)]
+struct Client {
+    uses_topic_ids: bool,
+    is_follower: bool,
 }
 
 /// Session fields of a response.
@@ -303,22 +94,68 @@ impl SessionResponse {
     };
 }
 
-/// Looks up the session of a request, closes it if requested, and applies the changes.
+/// Begins a fetch: determines its partitions from the request and its session.
 pub fn open(
     cache: &FetchSessionCache,
     request: FetchRequest,
     now_ms: i64,
 ) -> Result<FetchContext, ErrorCode> {
-    if request.session_epoch == INITIAL_EPOCH || request.session_epoch == FINAL_EPOCH {
-        if request.session_id != NO_SESSION {
-            cache.remove(request.session_id);
-        }
-        return Ok(open_full(request));
+    let is_full = matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH);
+    if !is_full {
+        return open_incremental(cache, request, now_ms);
     }
 
+    // A full fetch closes the session that it names.
+    if request.session_id != NO_SESSION {
+        cache.remove(request.session_id);
+    }
+    Ok(open_full(request))
+}
+
+/// Returns the context of a full fetch, which lists all of its partitions. A session is created
+/// only with the response.
+fn open_full(request: FetchRequest) -> FetchContext {
     if contains_long_name(&request) {
-        // A session must not store this name (see `has_long_name`). After this error, the client
-        // repeats the request as a full fetch, which is served without a session.
+        return FetchContext {
+            partitions: Arc::new(merge_with_long_names(&request.partitions)),
+            session: SessionUse::None,
+        };
+    }
+
+    let is_sessionless = request.session_epoch == FINAL_EPOCH;
+    let session = if is_sessionless {
+        SessionUse::None
+    } else {
+        SessionUse::Create(Client {
+            uses_topic_ids: request.uses_topic_ids,
+            is_follower: request.is_from_follower(),
+        })
+    };
+
+    let partitions = if is_sessionless && request.partitions.len() <= 1 {
+        // A single partition has no duplicates, and only a session needs a copy of its name.
+        request.partitions
+    } else {
+        let mut partitions = Vec::with_capacity(request.partitions.len());
+        merge(&mut partitions, request.partitions);
+        partitions
+    };
+
+    FetchContext {
+        partitions: Arc::new(partitions),
+        session,
+    }
+}
+
+/// Applies an incremental fetch to its session, and returns a context with all active partitions.
+fn open_incremental(
+    cache: &FetchSessionCache,
+    request: FetchRequest,
+    now_ms: i64,
+) -> Result<FetchContext, ErrorCode> {
+    if contains_long_name(&request) {
+        // A session must not store this name. After this error, the client repeats the request as a
+        // full fetch, which is served without a session.
         cache.remove(request.session_id);
         return Err(ErrorCode::FetchSessionIdNotFound);
     }
@@ -328,7 +165,7 @@ pub fn open(
         .ok_or(ErrorCode::FetchSessionIdNotFound)?;
 
     let mut locked = session.lock();
-    continue_session(&mut locked, request, now_ms)?;
+    locked.apply_request(request, now_ms)?;
     let id = locked.id;
     let epoch = locked.epoch;
     let has_idle = locked.idle.len() > 0;
@@ -363,115 +200,8 @@ fn contains_long_name(request: &FetchRequest) -> bool {
         .any(|partition| has_long_name(&partition.key))
 }
 
-/// Returns whether the name is too long for a topic. Sessions do not keep such names: each response
-/// would repeat them, and each change would hash them once for each partition.
 fn has_long_name(key: &PartitionKey) -> bool {
     matches!(&key.topic, TopicKey::Name(name) if name.len() > TOPIC_NAME_LENGTH_MAX)
-}
-
-/// Removes duplicates like [`merge`], for a request with an overlong topic name. `merge` would hash
-/// that name once for each partition; this function hashes it once for each topic entry.
-#[cold]
-fn merge_by_topic(requested: &[FetchPartition]) -> Vec<FetchPartition> {
-    let mut merged: Vec<FetchPartition> = Vec::new();
-    let mut positions: HashMap<TopicKey, HashMap<i32, usize>> = HashMap::new();
-
-    for topic in requested.chunk_by(|one, next| one.key.topic == next.key.topic) {
-        let positions = positions.entry(topic[0].key.topic.clone()).or_default();
-        for partition in topic.iter().cloned() {
-            let position = *positions.entry(partition.key.index).or_insert(merged.len());
-            match merged.get_mut(position) {
-                Some(existing) => replace_parameters(existing, partition),
-                None => merged.push(partition),
-            }
-        }
-    }
-
-    merged
-}
-
-/// Returns the context of a full fetch, which lists all of its partitions. A session is created
-/// only with the response.
-fn open_full(request: FetchRequest) -> FetchContext {
-    if contains_long_name(&request) {
-        return FetchContext {
-            partitions: Arc::new(merge_by_topic(&request.partitions)),
-            session: SessionUse::None,
-        };
-    }
-
-    let is_sessionless = request.session_epoch == FINAL_EPOCH;
-    let session = if is_sessionless {
-        SessionUse::None
-    } else {
-        SessionUse::Create {
-            uses_topic_ids: request.uses_topic_ids,
-            is_from_follower: request.is_from_follower(),
-        }
-    };
-
-    let partitions = if is_sessionless && request.partitions.len() <= 1 {
-        // A single partition cannot have duplicates.
-        request.partitions
-    } else {
-        let mut partitions = Vec::with_capacity(request.partitions.len());
-        merge(&mut partitions, request.partitions);
-        partitions
-    };
-
-    FetchContext {
-        partitions: Arc::new(partitions),
-        session,
-    }
-}
-
-/// Applies the changes of an incremental fetch to its session, and advances the epoch.
-fn continue_session(
-    session: &mut FetchSession,
-    request: FetchRequest,
-    now_ms: i64,
-) -> Result<(), ErrorCode> {
-    if session.epoch != request.session_epoch {
-        return Err(ErrorCode::InvalidFetchSessionEpoch);
-    }
-    if session.uses_topic_ids != request.uses_topic_ids {
-        return Err(ErrorCode::FetchSessionTopicIdError);
-    }
-
-    if session.idle.len() > 0 {
-        session.activate_for(&request, now_ms);
-    }
-    session.move_busy_to_end();
-
-    if !request.partitions.is_empty() {
-        merge(Arc::make_mut(&mut session.partitions), request.partitions);
-        let count = session.partitions.len();
-        session.responses.resize(count, LastResponse::NONE);
-    }
-
-    if !request.forgotten.is_empty() {
-        // The session has no overlong names, and hashing one for each partition would be expensive.
-        let forgotten: HashSet<PartitionKey> = request
-            .forgotten
-            .into_iter()
-            .filter(|key| !has_long_name(key))
-            .collect();
-        session.forget(&forgotten);
-    }
-
-    session.epoch = next_epoch(session.epoch);
-
-    // The new epoch supersedes a fetch of this session that is still waiting.
-    if let Some(waiting) = session.waiting.upgrade() {
-        waiting.wake();
-    }
-
-    Ok(())
-}
-
-/// Epochs wrap around to 1, because 0 creates a session and negative values mean no session.
-fn next_epoch(epoch: i32) -> i32 {
-    epoch.checked_add(1).unwrap_or(1)
 }
 
 impl FetchContext {
@@ -522,8 +252,8 @@ impl FetchContext {
     /// Excludes the partitions that are idle after this response from later fetches. Must follow
     /// [`Self::respond`].
     pub fn exclude_idle(&self, response: FollowerResponse<'_>) {
-        // A partition that has returned records cannot be idle. If all have, the session is not
-        // locked.
+        // A partition that has returned records cannot be idle. If all have, this saves the lock of
+        // the session.
         let is_busy = |result: &PartitionResult| result.read.records_bytes() > 0;
         if response.results.iter().all(is_busy) {
             return;
@@ -538,13 +268,15 @@ impl FetchContext {
     pub fn is_superseded(&self) -> bool {
         match &self.session {
             SessionUse::Continue { session, epoch, .. } => session.lock().epoch != *epoch,
-            SessionUse::None | SessionUse::Create { .. } => false,
+            SessionUse::None | SessionUse::Create(_) => false,
         }
     }
 
-    /// Creates or updates the session and marks the results that the response omits. `results` has
-    /// one element for each of the partitions, in order, or none for a throttled client. The state
-    /// of the session is then unchanged.
+    /// Ends the fetch: creates or updates the session, and marks the results that the response
+    /// omits.
+    ///
+    /// `results` has one element for each of the partitions, in order. For a throttled client it is
+    /// empty, so that no session is created or changed.
     pub fn respond(
         &self,
         cache: &FetchSessionCache,
@@ -553,33 +285,11 @@ impl FetchContext {
     ) -> SessionResponse {
         match &self.session {
             SessionUse::None => SessionResponse::NONE,
-
-            &SessionUse::Create {
-                uses_topic_ids,
-                is_from_follower,
-            } => {
-                let is_throttled = results.len() != self.partitions.len();
-                if is_throttled || !may_keep_session(is_from_follower, results) {
-                    return SessionResponse::NONE;
-                }
-
-                // Sessions of followers evict those of consumers. Any client can send a replica id,
-                // so a follower must also have passed the authorization.
-                let is_privileged =
-                    is_from_follower && results.iter().any(|result| !is_denied(result));
-                let create = |id| self.new_session(id, uses_topic_ids, is_from_follower, results);
-                let session_id = cache.create(is_privileged, self.partitions.len(), now_ms, create);
-
-                SessionResponse {
-                    error: ErrorCode::None,
-                    session_id,
-                }
-            }
-
+            SessionUse::Create(client) => self.create_session(cache, *client, results, now_ms),
             SessionUse::Continue { session, epoch, .. } => {
                 let mut session = session.lock();
-                let response = respond_incremental(&mut session, *epoch, results);
-                let is_kept = may_keep_session(session.is_from_follower, results);
+                let response = session.store_results(*epoch, results);
+                let is_kept = may_keep_session(session.client.is_follower, results);
                 drop(session);
 
                 // As after an eviction, the client continues with a full fetch.
@@ -591,29 +301,28 @@ impl FetchContext {
         }
     }
 
-    fn new_session(
+    /// Creates the session of a full fetch, if the client may have one and the cache has room.
+    fn create_session(
         &self,
-        id: i32,
-        uses_topic_ids: bool,
-        is_from_follower: bool,
+        cache: &FetchSessionCache,
+        client: Client,
         results: &[PartitionResult],
-    ) -> FetchSession {
-        // `move_busy_to_end` reads `has_records`. Only the records of an incremental fetch change
-        // the order of the partitions, not those of this full fetch.
-        let responses = results.iter().map(|result| LastResponse {
-            has_records: false,
-            ..LastResponse::of(result)
-        });
+        now_ms: i64,
+    ) -> SessionResponse {
+        let is_throttled = results.len() != self.partitions.len();
+        if is_throttled || !may_keep_session(client.is_follower, results) {
+            return SessionResponse::NONE;
+        }
 
-        FetchSession {
-            id,
-            uses_topic_ids,
-            is_from_follower,
-            epoch: next_epoch(INITIAL_EPOCH),
-            partitions: self.partitions.clone(),
-            responses: responses.collect(),
-            idle: IdlePartitions::default(),
-            waiting: Weak::new(),
+        // Sessions of followers evict those of consumers. Any client can send a replica id, so a
+        // follower must also have passed the authorization.
+        let is_privileged = client.is_follower && !results.iter().all(is_denied);
+        let create = |id| FetchSession::new(id, client, self.partitions.clone(), results);
+        let session_id = cache.create(is_privileged, self.partitions.len(), now_ms, create);
+
+        SessionResponse {
+            error: ErrorCode::None,
+            session_id,
         }
     }
 }
@@ -623,6 +332,10 @@ impl FetchContext {
 /// Unknown partitions do not count for a follower. It often applies the creation of a topic before
 /// the leader does, and would lose its session whenever a large topic is created.
 fn may_keep_session(is_from_follower: bool, results: &[PartitionResult]) -> bool {
+    if results.len() <= INACCESSIBLE_MAX {
+        return true;
+    }
+
     let is_unknown = |result: &PartitionResult| {
         matches!(
             result.error,
@@ -632,43 +345,266 @@ fn may_keep_session(is_from_follower: bool, results: &[PartitionResult]) -> bool
     let is_inaccessible =
         |result: &&PartitionResult| is_denied(result) || (is_unknown(result) && !is_from_follower);
 
-    // The first test only saves the count for small fetches.
-    results.len() <= INACCESSIBLE_MAX
-        || results.iter().filter(is_inaccessible).count() <= INACCESSIBLE_MAX
+    results.iter().filter(is_inaccessible).count() <= INACCESSIBLE_MAX
 }
 
 fn is_denied(result: &PartitionResult) -> bool {
     result.error == ErrorCode::TopicAuthorizationFailed
 }
 
-/// Stores the results in the session, and marks those that have not changed since the last
-/// response.
-fn respond_incremental(
-    session: &mut FetchSession,
+/// A fetch session.
+#[derive(Debug)]
+pub struct FetchSession {
+    pub id: i32,
+    client: Client,
+    /// Expected epoch of the next request.
     epoch: i32,
-    results: &mut Vec<PartitionResult>,
-) -> SessionResponse {
-    let session_id = session.id;
 
-    // Another request has used the session in the meantime, so this one is a duplicate.
-    if session.epoch != epoch {
-        results.clear();
-        return SessionResponse {
-            error: ErrorCode::InvalidFetchSessionEpoch,
-            session_id,
+    /// Active partitions in fetch order, without duplicates. Shared with the fetches in progress,
+    /// so an incremental fetch without changes does not copy them.
+    partitions: Arc<Vec<FetchPartition>>,
+    /// Last response of each active partition, in the order of `partitions`.
+    responses: Vec<LastResponse>,
+    idle: IdlePartitions,
+
+    /// The fetch of this session that is waiting for records. Set only if the session has idle
+    /// partitions, or if that fetch is *large*: it has so many partitions that its memory matters.
+    ///
+    /// The next fetch of the session wakes this reader, and a large fetch then ends. A client
+    /// therefore cannot accumulate large waiting fetches by using one session on many connections.
+    waiting: Weak<WaitingReader>,
+}
+
+impl FetchSession {
+    /// Returns the session after a full fetch with these results.
+    fn new(
+        id: i32,
+        client: Client,
+        partitions: Arc<Vec<FetchPartition>>,
+        results: &[PartitionResult],
+    ) -> Self {
+        // A full fetch does not change the order of the partitions. Its records are therefore
+        // hidden from `move_busy_to_end`.
+        let responses = results.iter().map(|result| LastResponse {
+            has_records: false,
+            ..LastResponse::of(result)
+        });
+
+        Self {
+            id,
+            client,
+            epoch: next_epoch(INITIAL_EPOCH),
+            partitions,
+            responses: responses.collect(),
+            idle: IdlePartitions::default(),
+            waiting: Weak::new(),
+        }
+    }
+
+    pub fn len(&self) -> usize {
+        self.partitions.len() + self.idle.len()
+    }
+
+    /// Applies the changes of an incremental fetch, and advances the epoch.
+    fn apply_request(&mut self, request: FetchRequest, now_ms: i64) -> Result<(), ErrorCode> {
+        if self.epoch != request.session_epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if self.client.uses_topic_ids != request.uses_topic_ids {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+
+        // The steps below see only active partitions, so the activation comes first.
+        if self.idle.len() > 0 {
+            self.activate_for(&request, now_ms);
+        }
+        self.move_busy_to_end();
+
+        if !request.partitions.is_empty() {
+            merge(Arc::make_mut(&mut self.partitions), request.partitions);
+            // New partitions are at the end, and have had no response yet.
+            self.responses
+                .resize(self.partitions.len(), LastResponse::NONE);
+        }
+        if !request.forgotten.is_empty() {
+            // The session has no overlong names, and hashing them would be expensive.
+            let forgotten: HashSet<PartitionKey> = request
+                .forgotten
+                .into_iter()
+                .filter(|key| !has_long_name(key))
+                .collect();
+            self.forget(&forgotten);
+        }
+
+        // The new epoch supersedes a fetch of this session that is still waiting.
+        self.epoch = next_epoch(self.epoch);
+        if let Some(waiting) = self.waiting.upgrade() {
+            waiting.wake();
+        }
+
+        Ok(())
+    }
+
+    /// Stores the results of an incremental fetch, and marks those that have not changed since the
+    /// last response. `epoch` is the epoch that the session had after the request of that fetch.
+    fn store_results(&mut self, epoch: i32, results: &mut Vec<PartitionResult>) -> SessionResponse {
+        let is_superseded = self.epoch != epoch;
+        if is_superseded {
+            results.clear();
+            return SessionResponse {
+                error: ErrorCode::InvalidFetchSessionEpoch,
+                session_id: self.id,
+            };
+        }
+
+        // No other fetch has changed the partitions of the session, because that would have
+        // advanced the epoch. `responses` and `results` are therefore in the same order.
+        for (last, result) in self.responses.iter_mut().zip(results) {
+            result.is_unchanged = !last.must_include(result);
+            *last = LastResponse::of(result);
+        }
+
+        SessionResponse {
+            error: ErrorCode::None,
+            session_id: self.id,
+        }
+    }
+
+    /// Activates the idle partitions that have changed, that the request names, or that have been
+    /// idle for too long.
+    fn activate_for(&mut self, request: &FetchRequest, now_ms: i64) {
+        let mut partitions = self.idle.take_changed();
+
+        let requested = request.partitions.iter().map(|partition| &partition.key);
+        for key in requested.chain(&request.forgotten) {
+            if let Some(partition) = self.idle.take(key) {
+                partitions.push(partition);
+            }
+        }
+
+        partitions.extend(self.idle.take_expired(now_ms));
+        self.activate(partitions);
+    }
+
+    /// Adds formerly idle partitions at the end of the active ones.
+    fn activate(&mut self, partitions: Vec<SessionPartition>) {
+        for (partition, last) in partitions {
+            Arc::make_mut(&mut self.partitions).push(partition);
+            self.responses.push(last);
+        }
+    }
+
+    /// Moves the active partitions in which the follower has everything to the idle set. The others
+    /// move to the front, and keep their order.
+    fn deactivate_idle(&mut self, response: FollowerResponse<'_>) {
+        let partitions = Arc::make_mut(&mut self.partitions);
+
+        let mut kept_count = 0;
+        for position in 0..partitions.len() {
+            let candidate = (partitions[position].clone(), self.responses[position]);
+            let has_become_idle = self.idle.add(candidate, response, position);
+            if !has_become_idle {
+                partitions.swap(kept_count, position);
+                self.responses.swap(kept_count, position);
+                kept_count += 1;
+            }
+        }
+
+        partitions.truncate(kept_count);
+        self.responses.truncate(kept_count);
+    }
+
+    /// Removes the partitions that the client no longer fetches, which must be active. The others
+    /// move to the front, and keep their order.
+    fn forget(&mut self, keys: &HashSet<PartitionKey>) {
+        let partitions = Arc::make_mut(&mut self.partitions);
+
+        let mut kept_count = 0;
+        for position in 0..partitions.len() {
+            if !keys.contains(&partitions[position].key) {
+                partitions.swap(kept_count, position);
+                self.responses.swap(kept_count, position);
+                kept_count += 1;
+            }
+        }
+
+        partitions.truncate(kept_count);
+        self.responses.truncate(kept_count);
+    }
+
+    /// Moves partitions that returned records to the end, so that busy partitions do not starve the
+    /// others.
+    fn move_busy_to_end(&mut self) {
+        let busy_count = self
+            .responses
+            .iter()
+            .filter(|last| last.has_records)
+            .count();
+        // If no partition or every partition is busy, the order stays the same.
+        if busy_count == 0 || busy_count == self.partitions.len() {
+            return;
+        }
+
+        let partitions = Arc::unwrap_or_clone(std::mem::take(&mut self.partitions));
+        let all = partitions.into_iter().zip(self.responses.drain(..));
+        let (busy, others): (Vec<_>, Vec<_>) = all.partition(|(_, last)| last.has_records);
+
+        let (partitions, responses) = others.into_iter().chain(busy).unzip();
+        self.partitions = Arc::new(partitions);
+        self.responses = responses;
+    }
+}
+
+/// Epochs wrap around to 1, because 0 creates a session and negative values mean no session.
+fn next_epoch(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}
+
+/// The part of a partition's last response that determines whether the next one includes the
+/// partition.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LastResponse {
+    high_watermark: i64,
+    log_start_offset: i64,
+    has_records: bool,
+}
+
+impl LastResponse {
+    /// The state before the first response. No successful read has these offsets, so that response
+    /// includes the partition.
+    const NONE: Self = Self {
+        high_watermark: -1,
+        log_start_offset: -1,
+        has_records: false,
+    };
+
+    /// Returns the state after a response with this result.
+    fn of(result: &PartitionResult) -> Self {
+        // The first successful read after an error must count as a change.
+        let high_watermark = if result.error == ErrorCode::None {
+            result.read.high_watermark
+        } else {
+            Self::NONE.high_watermark
         };
+
+        Self {
+            high_watermark,
+            log_start_offset: result.read.log_start_offset,
+            has_records: result.read.records_bytes() > 0,
+        }
     }
 
-    // No other fetch has changed the partitions of the session, because that would have advanced
-    // the epoch. `responses` and `results` are therefore in the same order.
-    for (last, result) in session.responses.iter_mut().zip(results) {
-        result.is_unchanged = !last.must_include(result);
-        *last = LastResponse::of(result);
-    }
+    /// Returns whether the next response must include this result of the partition. A change of
+    /// only the last stable offset does not count.
+    fn must_include(self, result: &PartitionResult) -> bool {
+        let has_new_offsets = self.high_watermark != result.read.high_watermark
+            || self.log_start_offset != result.read.log_start_offset;
+        let is_error = result.error != ErrorCode::None;
+        let has_records = result.read.records_bytes() > 0;
+        let has_diverged = result.read.diverging_epoch.is_some();
+        let is_redirected = result.preferred_replica.is_some();
 
-    SessionResponse {
-        error: ErrorCode::None,
-        session_id,
+        has_new_offsets || is_error || has_records || has_diverged || is_redirected
     }
 }
 
@@ -678,12 +614,14 @@ mod tests {
 
     use bytes::Bytes;
     use futures::FutureExt;
+    use kafka_protocol::protocol::StrBytes;
     use ottla_base::{FileSlice, Uuid};
     use ottla_replica::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
     use ottla_replica::{Acks, ReadRequest};
     use ottla_storage::{AppendOrigin, Blocking, ReadBound, ReadOptions, ReadResult};
 
     use super::super::fetch_read::{ReadPlan, Reader};
+    use super::super::fetch_session_merge::SEARCHED_MAX;
     use super::*;
 
     fn key(index: i32) -> PartitionKey {

@@ -29,6 +29,8 @@ const SHARDS: usize = 8;
 /// Maximum number of partitions in all sessions. They take up to 60 MB. Even the largest clients
 /// use less than an eighth of that.
 const PARTITIONS_MAX: usize = 400_000;
+/// Maximum number of partitions in the sessions of one shard.
+const SHARD_PARTITIONS_MAX: usize = PARTITIONS_MAX / SHARDS;
 /// Number of consecutive session ids that belong to each shard.
 const SHARD_ID_RANGE: i32 = i32::MAX / SHARDS as i32;
 /// Idle time after which a session can be evicted, and minimum age for being replaced by a more
@@ -37,7 +39,7 @@ const EVICTION_MS: i64 = 120_000;
 
 pub struct FetchSessionCache {
     shards: Vec<CachePadded<Mutex<Shard>>>,
-    /// New sessions go to the shards in turn.
+    /// Counts the attempts to create a session, so that new sessions go to the shards in turn.
     next_shard: AtomicUsize,
     random: RandomState,
 }
@@ -138,8 +140,7 @@ impl FetchSessionCache {
         entry.last_used_ms = now_ms;
         entry.partition_count = partition_count;
 
-        // The total of the shard already includes the growth, so no further capacity is needed.
-        if has_grown && !shard.has_capacity_for(0) {
+        if has_grown && shard.partition_count() > SHARD_PARTITIONS_MAX {
             shard.sessions.remove(&id);
         }
     }
@@ -179,17 +180,17 @@ impl FetchSessionCache {
     /// Ids are random, so that an id from before a restart does not match the new session of
     /// another client.
     fn unused_session_id(&self, shard_index: usize, shard: &Shard) -> i32 {
-        // Each shard has its own range of ids, so that an id identifies its shard. Hashing with the
-        // random key of this process yields the random number; the inputs only have to vary.
-        let base = shard_index as i32 * SHARD_ID_RANGE;
+        // Each shard has its own range of ids, so that an id identifies its shard.
+        let first_id = shard_index as i32 * SHARD_ID_RANGE;
+
         let mut attempt = 0u64;
         loop {
-            let next_shard = self.next_shard.load(Ordering::Relaxed);
-            let random = self
-                .random
-                .hash_one((shard.sessions.len(), next_shard, attempt));
+            // The hasher has a random key, so it turns any seed that varies into a random number.
+            let creation_count = self.next_shard.load(Ordering::Relaxed);
+            let seed = (shard.sessions.len(), creation_count, attempt);
+            let random = self.random.hash_one(seed);
 
-            let id = base + (random % SHARD_ID_RANGE as u64) as i32;
+            let id = first_id + (random % SHARD_ID_RANGE as u64) as i32;
             if id != NO_SESSION && !shard.sessions.contains_key(&id) {
                 return id;
             }
@@ -207,7 +208,7 @@ impl Shard {
     /// Evicts sessions until a new one with these properties fits. Returns false if it does not.
     fn evict_for(&mut self, is_privileged: bool, partition_count: usize, now_ms: i64) -> bool {
         // This session would not fit even into an empty shard, so nothing is evicted for it.
-        if partition_count > PARTITIONS_MAX / SHARDS {
+        if partition_count > SHARD_PARTITIONS_MAX {
             return false;
         }
 
@@ -230,7 +231,7 @@ impl Shard {
     }
 
     fn has_capacity_for(&self, partition_count: usize) -> bool {
-        self.partition_count() + partition_count <= PARTITIONS_MAX / SHARDS
+        self.partition_count() + partition_count <= SHARD_PARTITIONS_MAX
     }
 
     /// Returns the id of the session that a new one with these properties may replace.
@@ -259,12 +260,12 @@ impl Shard {
             })
             .min()?;
 
-        // The new session has no id yet, so it loses against an otherwise equal one.
+        // `NO_SESSION` is below all ids, so the new session loses against an otherwise equal one.
         let new = Worth {
             is_privileged,
             partition_count,
             id: NO_SESSION,
         };
-        (new >= least).then_some(least.id)
+        (new > least).then_some(least.id)
     }
 }

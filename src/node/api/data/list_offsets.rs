@@ -90,6 +90,13 @@ const NO_OFFSET: ListedOffset = ListedOffset {
     leader_epoch: -1,
 };
 
+/// Outcome of a lookup in the local log.
+enum Attempt {
+    Done(Result<ListedOffset, ErrorCode>),
+    /// The lookup needs remote storage, or it needs the disk or decompression and may not block.
+    MustWait,
+}
+
 /// The parameters of a request that apply to all of its partitions.
 struct Lookup {
     ctx: Ctx,
@@ -146,7 +153,12 @@ impl Lookup {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for requested in &topic.partitions {
                 let found = match self.partition(&topic.name, requested, checked) {
-                    Ok(partition) => self.find(&partition, requested, Blocking::Forbidden)?,
+                    Ok(partition) => {
+                        match self.find_local(&partition, requested, Blocking::Forbidden) {
+                            Attempt::Done(found) => found,
+                            Attempt::MustWait => return None,
+                        }
+                    }
                     Err(error) => Err(error),
                 };
                 partitions.push(self.partition_response(requested.partition_index, found));
@@ -241,13 +253,17 @@ impl Lookup {
         partition: Arc<Partition>,
         requested: ListOffsetsPartition,
     ) -> ListOffsetsPartitionResponse {
-        let found = match self.find(&partition, &requested, Blocking::Forbidden) {
-            Some(found) => found,
-            None => {
-                // The search may download from remote storage. `find_with` then applies the checks
-                // of the leader and of the visible offsets to the record that it has found.
+        // The local attempt cannot find the record, but reports errors such as a wrong leader
+        // before a download starts.
+        let found = match self.find_local(&partition, &requested, Blocking::Forbidden) {
+            Attempt::Done(found) => found,
+            Attempt::MustWait => {
                 let record = partition.offset_for_timestamp(requested.timestamp).await;
-                self.find_with(&partition, &requested, |_| record)
+
+                // The leader and the visible offsets may have changed during the search, so its
+                // result passes through the same checks as that of a local search.
+                let finished_search = |_: &Log| record;
+                self.resolve(&partition, &requested, finished_search)
                     .map_err(|error| error.code())
             }
         };
@@ -255,27 +271,27 @@ impl Lookup {
         self.partition_response(requested.partition_index, found)
     }
 
-    /// Like [`Self::find`], but if the lookup would block, repeats it on a thread that may wait for
-    /// the disk.
+    /// Looks up an offset in the local log. If that would block, repeats the lookup on a thread
+    /// that may wait for the disk.
     async fn find_waiting(
         self: Arc<Self>,
         partition: Arc<Partition>,
         requested: ListOffsetsPartition,
     ) -> Result<ListedOffset, ErrorCode> {
-        if let Some(found) = self.find(&partition, &requested, Blocking::Forbidden) {
+        if let Attempt::Done(found) = self.find_local(&partition, &requested, Blocking::Forbidden) {
             return found;
         }
 
         let looked_up = partition.clone();
         let find = move |_: &Log| {
             self.ctx
-                .run_timed(|| self.find(&looked_up, &requested, Blocking::Allowed))
+                .run_timed(|| self.find_local(&looked_up, &requested, Blocking::Allowed))
         };
 
         match partition.cold_read(find).await {
-            Some(Some(found)) => found,
-            // The lookup has panicked, or reports that it would block although it may.
-            _ => Err(ErrorCode::UnknownServerError),
+            Some(Attempt::Done(found)) => found,
+            // The lookup has panicked, or reports that it must wait although it may block.
+            None | Some(Attempt::MustWait) => Err(ErrorCode::UnknownServerError),
         }
     }
 
@@ -318,23 +334,24 @@ impl Lookup {
         partition_lookup::by_name(&self.ctx, &self.image, topic, index)
     }
 
-    /// Returns `None` if blocking is forbidden and the lookup would block.
-    fn find(
+    /// Looks up an offset without using remote storage.
+    fn find_local(
         &self,
         partition: &Partition,
         requested: &ListOffsetsPartition,
         blocking: Blocking,
-    ) -> Option<Result<ListedOffset, ErrorCode>> {
+    ) -> Attempt {
         let search = |log: &Log| search_local_log(log, requested.timestamp, blocking);
-        match self.find_with(partition, requested, search) {
-            Err(error) if error.would_block() => None,
-            found => Some(found.map_err(|error| error.code())),
+        match self.resolve(partition, requested, search) {
+            Ok(offset) => Attempt::Done(Ok(offset)),
+            Err(error) if error.would_block() => Attempt::MustWait,
+            Err(error) => Attempt::Done(Err(error.code())),
         }
     }
 
     /// Returns the offset for a timestamp or a special value. Calls `search` if that needs the
     /// timestamps of records.
-    fn find_with(
+    fn resolve(
         &self,
         partition: &Partition,
         requested: &ListOffsetsPartition,
@@ -349,8 +366,8 @@ impl Lookup {
         let log = partition.log();
         let is_consumer = self.replica_id == CONSUMER;
         // The high watermark of a new leader can be lower than that of its predecessor, so
-        // consumers could see offsets go backwards (KIP-207). This error applies only to the
-        // results below that depend on the high watermark.
+        // consumers could see offsets go backwards (KIP-207). The check must precede the read of
+        // `bound`, but its error is returned only for the results that depend on `bound`.
         let offsets_available = if is_consumer {
             partition.check_offsets_available()
         } else {
@@ -490,12 +507,14 @@ fn latest_tiered(partition: &Partition, log: &Log) -> ListedOffset {
         return with_epoch(log, log.tiered_end() - 1);
     }
 
-    // Remote storage has no records of the log now. Like Kafka, this returns the last copied offset
-    // even after its deletion, but none beyond the tiered end. If nothing was ever copied, the end
-    // is 0, so the result is -1: no offset.
+    // Remote storage has no records of the log: none were copied, or all have been deleted. Like
+    // Kafka, this still returns the last offset that was copied.
     let copied_end = partition.remote_stats().map_or(0, |stats| stats.copied_end);
+    let end = copied_end.min(log.tiered_end());
+
+    // If nothing was copied, `end` is 0. The offset is then -1, which means that there is none.
     ListedOffset {
-        offset: copied_end.min(log.tiered_end()) - 1,
+        offset: end - 1,
         ..NO_OFFSET
     }
 }
@@ -522,12 +541,17 @@ fn search_local_log(
     timestamp: i64,
     blocking: Blocking,
 ) -> Result<Option<FoundTimestamp>, ReplicaError> {
-    Ok(match timestamp {
-        MAX_TIMESTAMP => log.max_timestamp_offset(blocking)?,
-        // The record may be in remote storage. This error makes the caller use `find_tiered`.
-        _ if log.config().remote.is_some() => return Err(StorageError::WouldBlock.into()),
-        _ => log.offset_for_timestamp(timestamp, blocking)?,
-    })
+    if timestamp == MAX_TIMESTAMP {
+        return Ok(log.max_timestamp_offset(blocking)?);
+    }
+
+    // In a tiered log, the record may be in remote storage. Only `Lookup::find_tiered` can wait for
+    // that.
+    if log.config().remote.is_some() {
+        return Err(StorageError::WouldBlock.into());
+    }
+
+    Ok(log.offset_for_timestamp(timestamp, blocking)?)
 }
 
 #[cfg(test)]

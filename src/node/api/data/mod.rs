@@ -13,6 +13,7 @@ pub(super) mod fetch_response;
 mod fetch_session;
 mod fetch_session_cache;
 mod fetch_session_idle;
+mod fetch_session_merge;
 pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub(super) mod partition_lookup;

@@ -1,9 +1,12 @@
 //! Produce, versions 3-13: appends batches to logs.
 //!
-//! This file looks up the partitions, and validates and appends their batches.
-//! `produce_completion` then waits for fsync and replication, and
-//! `produce_response` encodes the results. `produce_partition` has the state of
-//! each partition on that way.
+//! A request takes these steps, and `produce_partition` has the state of each partition meanwhile:
+//!
+//! 1. `Produce::prepare` looks up the partitions, and checks the permissions and the batch headers.
+//! 2. `Produce::verify_and_append` verifies the transaction, if the request has one.
+//! 3. `Produce::append` validates and appends the batches.
+//! 4. `produce_completion` waits for fsync and replication, and `produce_response` encodes the
+//!    results.
 //!
 //! Requests of a connection are appended to each partition in order. Unlike in Kafka, a request
 //! without a producer id does not delay the next one while it waits for replicas, or for the fsync
@@ -86,7 +89,8 @@ pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
 /// The header of the batch of an entry, or the reason why the entry is not exactly one batch.
 type ParsedHeader = Result<BatchHeader, ValidationError>;
 
-/// A batch that affects the whole request. As in Kafka, only the first such batch counts.
+/// A batch that can make all partitions of the request fail. As in Kafka, only the first such batch
+/// counts.
 enum DecisiveBatch {
     /// The request fails.
     UnknownMagic,
@@ -99,7 +103,7 @@ impl DecisiveBatch {
     fn of(header: &ParsedHeader) -> Option<Self> {
         match header {
             Ok(header) if header.is_transactional() => Some(Self::Transactional),
-            // Before the validation, `Corrupt` has no other cause.
+            // Only the header has been parsed so far, so `Corrupt` means an unknown magic byte.
             Err(ValidationError::Corrupt) => Some(Self::UnknownMagic),
             _ => None,
         }
@@ -141,23 +145,7 @@ impl Produce {
         };
         let image = ctx.node.image.load();
 
-        let mut previous_lookup = None;
-        let mut decisive_batch = None;
-        for mut entry in request.partitions {
-            // Adjacent partitions of a topic share its lookup and its authorization.
-            let topic = match (produce.partitions.last(), previous_lookup) {
-                (Some(previous), Some(lookup)) if previous.topic == entry.topic => lookup,
-                _ => writable_topic(ctx, &image, &entry.topic),
-            };
-            previous_lookup = Some(topic);
-
-            let header = only_batch(&mut entry.records);
-            if decisive_batch.is_none() {
-                decisive_batch = DecisiveBatch::of(&header);
-            }
-
-            produce.add_partition(ctx, topic, entry, header);
-        }
+        let decisive_batch = produce.add_partitions(ctx, &image, request.partitions);
         produce.merge_repetitions();
 
         match decisive_batch {
@@ -174,6 +162,36 @@ impl Produce {
         }
 
         produce
+    }
+
+    /// Adds all entries of the request to `partitions`. Returns the first decisive batch.
+    fn add_partitions(
+        &mut self,
+        ctx: &Ctx,
+        image: &Image,
+        entries: impl IntoIterator<Item = PartitionRecords>,
+    ) -> Option<DecisiveBatch> {
+        let mut decisive_batch = None;
+        let mut previous_lookup = None;
+
+        for mut entry in entries {
+            // Adjacent partitions of a topic share its lookup and its authorization.
+            let previous_topic = self.partitions.last().map(|previous| &previous.topic);
+            let topic = match previous_lookup {
+                Some(lookup) if previous_topic == Some(&entry.topic) => lookup,
+                _ => writable_topic(ctx, image, &entry.topic),
+            };
+            previous_lookup = Some(topic);
+
+            let header = only_batch(&mut entry.records);
+            if decisive_batch.is_none() {
+                decisive_batch = DecisiveBatch::of(&header);
+            }
+
+            self.add_partition(ctx, topic, entry, header);
+        }
+
+        decisive_batch
     }
 
     /// Adds an entry of the request to `partitions`, as pending or as failed.
@@ -233,18 +251,16 @@ impl Produce {
         batch: Bytes,
         header: ParsedHeader,
     ) -> Result<PendingBatch, Failure> {
-        // The order of the checks decides which error the client gets. Errors of the topic and an
-        // unknown partition come first. Other errors of the lookup, such as NOT_LEADER_OR_FOLLOWER,
-        // are returned further down, only if the request itself is valid.
+        // The order of the checks decides which error the client gets. The partition must exist.
         let topic = topic?;
-        let partition = partition_lookup::of_topic(ctx, topic, index);
-        if matches!(partition, Err(ErrorCode::UnknownTopicOrPartition)) {
+        let local_replica = partition_lookup::of_topic(ctx, topic, index);
+        if matches!(local_replica, Err(ErrorCode::UnknownTopicOrPartition)) {
             return Err(ErrorCode::UnknownTopicOrPartition.into());
         }
 
+        // The request must be valid. As in Kafka, an error of the transaction verification takes
+        // precedence over invalid `acks`, so `set_verified` checks that for transactional batches.
         let header = header.map_err(|error| validation_failure(error, UNKNOWN_LOG_START))?;
-        // For a transactional batch, `set_verified` checks `acks`. As in Kafka, an error of the
-        // transaction verification takes precedence.
         if !self.has_valid_acks() && !is_of_transaction(&header) {
             return Err(ErrorCode::InvalidRequiredAcks.into());
         }
@@ -252,7 +268,8 @@ impl Produce {
             return Err(ErrorCode::InvalidTopicException.into());
         }
 
-        let partition = partition?;
+        // This broker must be the leader of the partition.
+        let partition = local_replica?;
         partition
             .check_leader(NO_EPOCH)
             .map_err(|error| error.code())?;
@@ -290,11 +307,12 @@ impl Produce {
                 self.set_verified(verified, verification.support);
                 self.append(ctx)
             }
-            // The verification has to wait for the coordinator or for a log directory.
-            Err(check) => {
+            // The results are not final: the verification has to wait for the coordinator or for a
+            // log directory.
+            Err(unfinished_check) => {
                 let ctx = ctx.clone();
                 MaybeReady::exclusive(async move {
-                    let verified = verification.complete(check).await;
+                    let verified = verification.complete(unfinished_check).await;
                     self.set_verified(verified, verification.support);
                     self.append(&ctx).ready().await
                 })
@@ -502,43 +520,37 @@ fn is_of_transaction(header: &BatchHeader) -> bool {
 
 /// Converts the error of a batch's validation to the result of its partition.
 fn validation_failure(error: ValidationError, log_start_offset: i64) -> Failure {
-    let code = match &error {
-        ValidationError::Corrupt => ErrorCode::CorruptMessage,
-        // Producers split a batch that is too large, and send both parts.
-        ValidationError::TooLarge { .. } | ValidationError::DecompressedTooLarge(_) => {
-            ErrorCode::MessageTooLarge
-        }
-        ValidationError::InvalidRecord { .. } | ValidationError::InvalidHeader(_) => {
-            ErrorCode::InvalidRecord
-        }
-        ValidationError::InvalidTimestamp { .. } => ErrorCode::InvalidTimestamp,
-        ValidationError::UnsupportedCompression => ErrorCode::UnsupportedCompressionType,
-        // Validation was postponed and has not run.
-        ValidationError::Postponed => ErrorCode::RequestTimedOut,
-    };
-
     match error {
-        ValidationError::InvalidRecord { errors, message }
-        | ValidationError::InvalidTimestamp { errors, message } => Failure {
+        ValidationError::InvalidRecord { errors, message } => Failure {
             log_start_offset,
             record_errors: errors,
             message: Some(message),
-            ..code.into()
+            ..ErrorCode::InvalidRecord.into()
+        },
+        ValidationError::InvalidTimestamp { errors, message } => Failure {
+            log_start_offset,
+            record_errors: errors,
+            message: Some(message),
+            ..ErrorCode::InvalidTimestamp.into()
         },
         ValidationError::InvalidHeader(message) => Failure {
             log_start_offset,
             message: Some(message),
             invalid: Some(InvalidRecords::OffsetOrSequence),
-            ..code.into()
+            ..ErrorCode::InvalidRecord.into()
         },
         ValidationError::Corrupt => Failure {
             invalid: Some(InvalidRecords::Checksum),
-            ..code.into()
+            ..ErrorCode::CorruptMessage.into()
         },
+        // After MESSAGE_TOO_LARGE, producers split the batch and send both parts.
+        ValidationError::TooLarge { .. } => ErrorCode::MessageTooLarge.into(),
         ValidationError::DecompressedTooLarge(_) => Failure {
             message: Some(error.to_string()),
-            ..code.into()
+            ..ErrorCode::MessageTooLarge.into()
         },
-        _ => code.into(),
+        ValidationError::UnsupportedCompression => ErrorCode::UnsupportedCompressionType.into(),
+        // Validation was postponed and has not run.
+        ValidationError::Postponed => ErrorCode::RequestTimedOut.into(),
     }
 }

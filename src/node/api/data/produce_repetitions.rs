@@ -5,6 +5,7 @@
 //! even if a batch was appended.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::mem;
 
@@ -14,6 +15,15 @@ use smallvec::SmallVec;
 
 use super::produce::Produce;
 use super::produce_partition::{Failure, ProducePartition, State};
+
+/// Whether an earlier entry of the request has named the same partition.
+enum Occurrence {
+    First,
+    /// `position` is that of the partition in the list without repetitions.
+    Repeated {
+        position: usize,
+    },
+}
 
 impl Produce {
     /// Leaves one entry for each partition. Must be called before the first batch is verified or
@@ -27,15 +37,12 @@ impl Produce {
     #[cold]
     fn keep_last_entries(&mut self) {
         let entries = mem::take(&mut self.partitions);
-        let positions = merged_positions(&entries);
+        let occurrences = occurrences(&entries);
 
-        for (entry, position) in entries.into_iter().zip(positions) {
-            // Positions are assigned in request order, so the first entry of a partition has the
-            // position just past the end.
-            if position == self.partitions.len() {
-                self.partitions.push(entry);
-            } else {
-                self.merge_repetition(position, entry);
+        for (entry, occurrence) in entries.into_iter().zip(occurrences) {
+            match occurrence {
+                Occurrence::First => self.partitions.push(entry),
+                Occurrence::Repeated { position } => self.merge_repetition(position, entry),
             }
         }
     }
@@ -55,14 +62,14 @@ impl Produce {
         merged.summary = later.summary;
         let replaced = mem::replace(&mut merged.state, state);
 
-        // The first entry of a partition is kept even if it is malformed. Its error must still be
-        // reported, unless a later malformed entry has already stored its own.
-        if let State::Failed(failure) = replaced
-            && is_malformed(&failure)
+        // The replaced entry can be malformed only if it was the first one of the partition. Any
+        // error that is already stored is therefore from a later entry, and takes precedence.
+        if let State::Failed(first_failure) = replaced
+            && is_malformed(&first_failure)
         {
             self.malformed_repetitions
                 .entry(position)
-                .or_insert(failure);
+                .or_insert(first_failure);
         }
     }
 
@@ -94,27 +101,33 @@ fn may_have_repetitions(entries: &[ProducePartition]) -> bool {
     fingerprints.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// Returns for each entry the position of its partition among the distinct partitions, in request
-/// order.
-fn merged_positions(entries: &[ProducePartition]) -> Vec<usize> {
-    let mut by_topic: HashMap<TopicKey, HashMap<i32, usize>> = HashMap::new();
-    let mut distinct = 0;
-    let mut positions = Vec::with_capacity(entries.len());
+/// Returns for each entry whether it is the first one of its partition.
+fn occurrences(entries: &[ProducePartition]) -> Vec<Occurrence> {
+    let mut positions_by_topic: HashMap<TopicKey, HashMap<i32, usize>> = HashMap::new();
+    let mut partition_count = 0;
+    let mut occurrences = Vec::with_capacity(entries.len());
 
     // A topic name may be long, so it is not hashed for each partition.
-    for topic in entries.chunk_by(|one, next| one.topic == next.topic) {
-        let by_index = by_topic.entry(topic[0].topic.clone()).or_default();
-        for entry in topic {
-            let position = *by_index.entry(entry.index).or_insert(distinct);
-            let is_first_entry = position == distinct;
-            if is_first_entry {
-                distinct += 1;
+    for topic_entries in entries.chunk_by(|one, next| one.topic == next.topic) {
+        let topic = topic_entries[0].topic.clone();
+        let positions = positions_by_topic.entry(topic).or_default();
+
+        for entry in topic_entries {
+            match positions.entry(entry.index) {
+                Entry::Vacant(new) => {
+                    new.insert(partition_count);
+                    partition_count += 1;
+                    occurrences.push(Occurrence::First);
+                }
+                Entry::Occupied(known) => {
+                    let position = *known.get();
+                    occurrences.push(Occurrence::Repeated { position });
+                }
             }
-            positions.push(position);
         }
     }
 
-    positions
+    occurrences
 }
 
 /// Returns whether the entry was rejected because it is not exactly one batch that the request

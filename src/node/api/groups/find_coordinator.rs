@@ -32,7 +32,7 @@ pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> MaybeReady<FindCoor
         // If a broker has just exited, wait until the controller has fenced it and elected new
         // leaders, so that the response does not name that broker. The filter selects every broker,
         // because any of them may be the coordinator.
-        if let Some(fencing) = client_failover::fencing(&ctx, &|_, _| true) {
+        if let Some(fencing) = client_failover::pending_failover(&ctx, &|_, _| true) {
             fencing.await;
         }
 

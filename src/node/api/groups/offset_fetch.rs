@@ -5,6 +5,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::join_all;
@@ -66,15 +67,15 @@ fn respond(
         let codes = groups.iter().flat_map(|group| group.error_codes(version));
         node.meters.failures.record_codes(api_key, codes);
 
-        // Before version 8, `requested_groups` returns exactly one group, so the last branch is not
-        // reached.
         let response = if version >= 8 {
             let groups = groups.into_iter().map(group_response).collect();
             OffsetFetchResponse::default().with_groups(groups)
-        } else if let Some(group) = groups.pop() {
-            single_group_response(group, version)
         } else {
-            OffsetFetchResponse::default()
+            // These versions have exactly one group.
+            groups
+                .pop()
+                .map(|group| single_group_response(group, version))
+                .unwrap_or_default()
         };
         EncodedResponse(ottla_wire::encode(api_key, version, response))
     }
@@ -195,52 +196,38 @@ fn without_duplicates(mut topics: Vec<FetchTopic>) -> Vec<FetchTopic> {
     topics
 }
 
-/// Checks the permissions for one group and its topics, and sends the command to the coordinator at
-/// once. The returned future adds the errors of the rejected topics to the coordinator's response.
+/// Checks the permission for one group, and queries its coordinator at once. The returned future
+/// waits for the result.
 fn fetch(
     ctx: &Ctx,
-    requested: RequestedGroup,
+    mut requested: RequestedGroup,
     require_stable: bool,
 ) -> impl Future<Output = FetchedGroup> + Send + use<> {
     let image = ctx.image();
-    let RequestedGroup {
-        group_id,
-        topics,
-        member_id,
-        member_epoch,
-    } = requested;
+    let group_id = requested.group_id.clone();
+    requested.topics = requested.topics.map(without_duplicates);
+
+    // Version 1 has no field for an error of the group, so each requested partition reports it.
+    let topics_on_error = match &requested.topics {
+        Some(topics) if ctx.api_version < 2 => topics.clone(),
+        _ => Vec::new(),
+    };
+
     let may_describe_group = ctx.authorize(Operation::Describe, Resource::Group, &group_id);
-
-    let (selection, topics) = match topics {
-        Some(topics) => {
-            let (selection, accepted) = Selection::named(ctx, &image, topics, may_describe_group);
-            (selection, Some(accepted))
-        }
-        None => (Selection::All, None),
-    };
-
-    let command = FetchOffsets {
-        group_id: group_id.clone(),
-        topics,
-        require_stable,
-        member_id,
-        member_epoch,
-    };
-    let response = if may_describe_group {
-        Some(ctx.node.groups.submit(&group_id, command))
+    let query = if may_describe_group {
+        Some(query_coordinator(ctx, image, requested, require_stable))
     } else {
         None
     };
 
-    let ctx = ctx.clone();
     async move {
-        let result = match response {
-            Some(response) => response.await.map_err(consumer_error),
+        let result = match query {
+            Some(query) => query.await,
             None => Err(ErrorCode::GroupAuthorizationFailed),
         };
         let (error, topics) = match result {
-            Ok(topics) => (ErrorCode::None, selection.complete(&ctx, &image, topics)),
-            Err(error) => (error, selection.fail(error)),
+            Ok(topics) => (ErrorCode::None, topics),
+            Err(error) => (error, failed_topics(topics_on_error, error)),
         };
         FetchedGroup {
             group_id,
@@ -250,82 +237,48 @@ fn fetch(
     }
 }
 
-/// How the request selects the topics of a group, with the data that the response needs besides the
-/// coordinator's result.
-enum Selection {
-    All,
-    Named {
-        /// Results of the topics with an unknown id or without permission.
-        rejected: Vec<FetchedTopic>,
-        /// Topics whose partitions report an error of the group. Empty except in version 1, which
-        /// has no field for group errors.
-        group_error_topics: Vec<FetchTopic>,
-    },
-}
+/// Checks the topics of a group, and sends the command to the coordinator at once. The returned
+/// future has the results of all topics, including the rejected ones, or the error of the group.
+fn query_coordinator(
+    ctx: &Ctx,
+    image: Arc<Image>,
+    requested: RequestedGroup,
+    require_stable: bool,
+) -> impl Future<Output = Result<Vec<FetchedTopic>, ErrorCode>> + Send + use<> {
+    let selects_all = requested.topics.is_none();
 
-impl Selection {
-    /// Checks the topics that the request names. Also returns those to send to the coordinator.
-    fn named(
-        ctx: &Ctx,
-        image: &Image,
-        topics: Vec<FetchTopic>,
-        may_describe_group: bool,
-    ) -> (Self, Vec<FetchTopic>) {
-        let mut topics = without_duplicates(topics);
-        let group_error_topics = if ctx.api_version < 2 {
-            topics.clone()
-        } else {
-            Vec::new()
-        };
-
-        let mut rejected = Vec::new();
+    let mut accepted = None;
+    let mut rejected = Vec::new();
+    if let Some(mut topics) = requested.topics {
         if ctx.api_version >= 10 {
-            topics = resolve_topic_ids(image, topics, &mut rejected);
+            topics = resolve_topic_ids(&image, topics, &mut rejected);
         }
-        // If the group itself is denied, its error is the whole result, so the permissions for the
-        // topics are not checked.
-        if may_describe_group {
-            topics = authorize_topics(ctx, topics, &mut rejected);
-        }
-
-        (
-            Self::Named {
-                rejected,
-                group_error_topics,
-            },
-            topics,
-        )
+        accepted = Some(authorize_topics(ctx, topics, &mut rejected));
     }
 
-    /// Returns the topics of the response, given those that the coordinator has returned.
-    fn complete(
-        self,
-        ctx: &Ctx,
-        image: &Image,
-        mut topics: Vec<FetchedTopic>,
-    ) -> Vec<FetchedTopic> {
-        match self {
-            Self::Named { rejected, .. } => topics.extend(rejected),
+    let command = FetchOffsets {
+        group_id: requested.group_id.clone(),
+        topics: accepted,
+        require_stable,
+        member_id: requested.member_id,
+        member_epoch: requested.member_epoch,
+    };
+    let response = ctx.node.groups.submit(&requested.group_id, command);
+
+    let ctx = ctx.clone();
+    async move {
+        let mut topics = response.await.map_err(consumer_error)?;
+        if selects_all {
             // The request named no topics, so their permissions can only be checked now. Denied
             // topics are left out without an error, which would reveal their names.
-            Self::All => {
-                topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
-                if ctx.api_version >= 10 {
-                    set_topic_ids(image, &mut topics);
-                }
+            topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
+            if ctx.api_version >= 10 {
+                set_topic_ids(&image, &mut topics);
             }
+        } else {
+            topics.extend(rejected);
         }
-        topics
-    }
-
-    /// Returns the topics of the response after an error of the group.
-    fn fail(self, error: ErrorCode) -> Vec<FetchedTopic> {
-        match self {
-            Self::Named {
-                group_error_topics, ..
-            } => failed_topics(group_error_topics, error),
-            Self::All => Vec::new(),
-        }
+        Ok(topics)
     }
 }
 

@@ -15,17 +15,20 @@ use super::{address_in, reject_other_leader, respond};
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: EndQuorumEpochRequest) -> MaybeReady<EndQuorumEpochResponse> {
+    // Unlike Vote, this API adds no fields to the response partition that `respond!` builds.
+    let add_no_fields = |partition, _: &PartitionResponse| partition;
     respond!(
         ctx,
         request,
         EndQuorumEpochResponse,
         end_quorum_epoch_response,
-        end,
-        |partition, _: &PartitionResponse| partition
+        submit_resignation,
+        add_no_fields
     )
 }
 
-async fn end(
+/// Passes the resignation of the leader to the local controller.
+async fn submit_resignation(
     ctx: &Ctx,
     controller: &ControllerHandle,
     request: EndQuorumEpochRequest,

@@ -83,21 +83,27 @@ impl Leader {
 
     /// A leader without a known endpoint is left out, because the client could not connect to it.
     fn new(ctx: &Ctx, id: Option<i32>, epoch: i32, address: Option<Address>) -> Self {
-        let endpoint = match id {
-            Some(id) if id == ctx.node.config.node_id => Some(endpoints::own_controller(ctx)),
-            Some(id) => address_for_listener(ctx, id, address)
-                .map(|address| (StrBytes::from_string(address.host), address.port)),
-            None => None,
+        let unknown = Self {
+            id: BrokerId(-1),
+            epoch,
+            endpoint: None,
         };
-        let id = match id {
-            Some(id) if endpoint.is_some() => BrokerId(id),
-            _ => BrokerId(-1),
+        let Some(id) = id else {
+            return unknown;
+        };
+
+        let endpoint = if id == ctx.node.config.node_id {
+            endpoints::own_controller(ctx)
+        } else if let Some(address) = address_for_listener(ctx, id, address) {
+            (StrBytes::from_string(address.host), address.port)
+        } else {
+            return unknown;
         };
 
         Self {
-            id,
+            id: BrokerId(id),
             epoch,
-            endpoint,
+            endpoint: Some(endpoint),
         }
     }
 }
@@ -212,30 +218,20 @@ macro_rules! respond {
     ($ctx:expr, $request:expr, $response:ident, $parts:ident, $submit:expr, $finish:expr) => {{
         let ctx = $ctx.clone();
         let mut request = $request;
-        $crate::MaybeReady::later(async move {
-            let refused = |error: ErrorCode| $response::default().with_error_code(error.code());
-            if let Err(error) = super::check_replica(&ctx, request.cluster_id.as_ref()) {
-                return refused(error);
-            }
 
-            let Ok(topic) = super::only(std::mem::take(&mut request.topics)) else {
-                return refused(ErrorCode::InvalidRequest);
-            };
-            let Ok(partition) = super::only(topic.partitions) else {
-                return refused(ErrorCode::InvalidRequest);
-            };
+        let try_respond = async move {
+            super::check_replica(&ctx, request.cluster_id.as_ref())?;
+            let topic = super::only(std::mem::take(&mut request.topics))?;
+            let partition = super::only(topic.partitions)?;
             if !super::is_metadata(&topic.topic_name, partition.partition_index) {
-                return refused(ErrorCode::InvalidRequest);
+                return Err(ErrorCode::InvalidRequest);
             }
 
             let controller = match ctx.node.controller.local_handle() {
                 Ok(controller) => controller,
-                Err(problem) => return refused(problem.code),
+                Err(problem) => return Err(problem.code),
             };
-            let result = match $submit(&ctx, controller, request, partition).await {
-                Ok(result) => result,
-                Err(error) => return refused(error),
-            };
+            let result = $submit(&ctx, controller, request, partition).await?;
 
             let leader = super::Leader::from_response(&ctx, &result);
             let partition = $parts::PartitionData::default()
@@ -246,7 +242,15 @@ macro_rules! respond {
                 .with_topic_name(topic.topic_name)
                 .with_partitions(vec![$finish(partition, &result)]);
             let response = $response::default().with_topics(vec![topic]);
-            super::with_endpoint!(ctx, leader, response, $parts::NodeEndpoint)
+            let response = super::with_endpoint!(ctx, leader, response, $parts::NodeEndpoint);
+            Ok::<$response, ErrorCode>(response)
+        };
+
+        $crate::MaybeReady::later(async move {
+            match try_respond.await {
+                Ok(response) => response,
+                Err(error) => $response::default().with_error_code(error.code()),
+            }
         })
     }};
 }
@@ -273,8 +277,7 @@ fn check_replica(ctx: &Ctx, cluster_id: Option<&StrBytes>) -> Result<(), ErrorCo
     if !ctx.authorize_cluster(Operation::ClusterAction) {
         // Apache Kafka's nodes terminate on an authorization error. Until this node has loaded the
         // ACLs from the metadata log, it therefore returns BROKER_NOT_AVAILABLE, which can be
-        // retried.
-        // The offset of the image is negative until the first metadata has been applied.
+        // retried. The offset of the image is negative until the first metadata has been applied.
         let has_loaded_acls = ctx.image().offset >= 0;
         return Err(if has_loaded_acls {
             ErrorCode::ClusterAuthorizationFailed
@@ -312,8 +315,8 @@ fn is_metadata(topic: &str, partition: i32) -> bool {
 
 /// Returns the element of a list that must have exactly one.
 fn only<T>(mut list: Vec<T>) -> Result<T, ErrorCode> {
-    match (list.pop(), list.is_empty()) {
-        (Some(element), true) => Ok(element),
-        _ => Err(ErrorCode::InvalidRequest),
+    if list.len() > 1 {
+        return Err(ErrorCode::InvalidRequest);
     }
+    list.pop().ok_or(ErrorCode::InvalidRequest)
 }

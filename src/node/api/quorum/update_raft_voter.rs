@@ -8,6 +8,7 @@ use kafka_protocol::messages::update_raft_voter_response::CurrentLeader;
 use kafka_protocol::messages::{BrokerId, UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use ottla_base::ErrorCode;
 use ottla_metadata::image::Voter;
+use ottla_metadata::raft::PartitionResponse;
 
 use super::{Leader, check_replica};
 use crate::{Ctx, MaybeReady};
@@ -16,32 +17,21 @@ pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> MaybeReady<UpdateRa
     let ctx = ctx.clone();
     let voter_id = BrokerId(request.voter_id);
     MaybeReady::later(async move {
-        let (error, leader) = match update(&ctx, request).await {
-            Ok((error, leader)) => (error, leader),
+        match update(&ctx, request).await {
+            Ok(result) => response(result.error, Leader::from_response(&ctx, &result)),
             Err(error) => {
                 let is_refused = true;
-                (error, Leader::for_requester(&ctx, voter_id, is_refused))
+                response(error, Leader::for_requester(&ctx, voter_id, is_refused))
             }
-        };
-
-        let (host, port) = leader.endpoint.unwrap_or_default();
-        let leader = CurrentLeader::default()
-            .with_leader_id(leader.id)
-            .with_leader_epoch(leader.epoch)
-            .with_host(host)
-            .with_port(port.into());
-        UpdateRaftVoterResponse::default()
-            .with_error_code(error.code())
-            .with_current_leader(leader)
+        }
     })
 }
 
-/// Returns the controller's result and the leader that it names, or an error if the request did not
-/// get a result.
+/// Validates the request, and passes it to the local controller.
 async fn update(
     ctx: &Ctx,
     request: UpdateRaftVoterRequest,
-) -> Result<(ErrorCode, Leader), ErrorCode> {
+) -> Result<PartitionResponse, ErrorCode> {
     check_replica(ctx, request.cluster_id.as_ref())?;
     let controller = ctx
         .node
@@ -69,8 +59,20 @@ async fn update(
         kraft_versions: (version_min, version_max),
     };
 
-    let response = controller
+    controller
         .update_voter(request.current_leader_epoch, voter)
-        .await?;
-    Ok((response.error, Leader::from_response(ctx, &response)))
+        .await
+}
+
+fn response(error: ErrorCode, leader: Leader) -> UpdateRaftVoterResponse {
+    let (host, port) = leader.endpoint.unwrap_or_default();
+    let current_leader = CurrentLeader::default()
+        .with_leader_id(leader.id)
+        .with_leader_epoch(leader.epoch)
+        .with_host(host)
+        .with_port(port.into());
+
+    UpdateRaftVoterResponse::default()
+        .with_error_code(error.code())
+        .with_current_leader(current_leader)
 }

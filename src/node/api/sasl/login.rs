@@ -36,7 +36,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Login {
     stage: Stage,
     /// Mechanism of the first login. A reauthentication must use the same one.
-    mechanism: Option<SaslMechanism>,
+    first_mechanism: Option<SaslMechanism>,
     /// End of the session, if it is limited.
     session_end: Option<Instant>,
     /// Start of the last reauthentication.
@@ -145,8 +145,12 @@ impl Login {
     pub fn start(&mut self, mechanism: Option<SaslMechanism>, are_bare: bool) -> Handshake {
         match &self.stage {
             Stage::New => {}
-            Stage::LoggedIn if self.may_renew() => self.last_renewal = Some(Instant::now()),
-            Stage::LoggedIn => return Handshake::LoggedIn,
+            Stage::LoggedIn => {
+                if !self.may_renew() {
+                    return Handshake::LoggedIn;
+                }
+                self.last_renewal = Some(Instant::now());
+            }
             Stage::Tokens { .. } | Stage::Failed => {
                 self.stage = Stage::Failed;
                 return Handshake::Repeated;
@@ -158,11 +162,14 @@ impl Login {
             return Handshake::UnsupportedMechanism;
         };
 
-        let first_mechanism = self.mechanism.unwrap_or(mechanism);
-        self.mechanism = Some(first_mechanism);
+        if self.first_mechanism.is_none() {
+            self.first_mechanism = Some(mechanism);
+        }
+        let is_same_mechanism = self.first_mechanism == Some(mechanism);
+
         self.stage = Stage::Tokens {
             mechanism,
-            exchange: (mechanism == first_mechanism).then(|| Exchange::new(mechanism)),
+            exchange: is_same_mechanism.then(|| Exchange::new(mechanism)),
             are_bare,
         };
         Handshake::Started
@@ -270,7 +277,8 @@ impl Login {
     ) -> Result<u64, FailedLogin> {
         let principal = format!("User:{}", user.name);
         // The first login sets the principal. A reauthentication must have the same one.
-        if !connection.principal.prove(&principal) {
+        let is_same_principal = connection.principal.prove(&principal);
+        if !is_same_principal {
             return Err(FailedLogin::other_principal(
                 &connection.principal,
                 &principal,
@@ -352,8 +360,9 @@ impl FailedLogin {
         };
 
         let (message, details) = match failure {
-            // The credentials could not be checked. Clients treat an authentication error as fatal,
-            // but retry after a closed connection.
+            // The credentials could not be checked, usually because the keys of the identity
+            // provider are missing. Clients treat an authentication error as fatal, but retry after
+            // a closed connection.
             Failure::Undecided => {
                 return Self::silent("OAUTHBEARER signature keys are not loaded yet");
             }

@@ -10,19 +10,24 @@ use ottla_security::scram::{Credential, ITERATIONS_MIN, Mechanism};
 
 use super::{ListenerMechanisms, Logins};
 
-/// The SCRAM mechanisms, each as the configuration, the security crate and the metadata log name
-/// it.
-const SCRAM: [(SaslMechanism, Mechanism, ScramMechanism); 2] = [
-    (
-        SaslMechanism::ScramSha256,
-        Mechanism::Sha256,
-        ScramMechanism::Sha256,
-    ),
-    (
-        SaslMechanism::ScramSha512,
-        Mechanism::Sha512,
-        ScramMechanism::Sha512,
-    ),
+/// A SCRAM mechanism. Three crates have their own enum for it.
+struct ScramVariant {
+    in_config: SaslMechanism,
+    in_metadata: ScramMechanism,
+    algorithm: Mechanism,
+}
+
+const SCRAM_VARIANTS: [ScramVariant; 2] = [
+    ScramVariant {
+        in_config: SaslMechanism::ScramSha256,
+        in_metadata: ScramMechanism::Sha256,
+        algorithm: Mechanism::Sha256,
+    },
+    ScramVariant {
+        in_config: SaslMechanism::ScramSha512,
+        in_metadata: ScramMechanism::Sha512,
+        algorithm: Mechanism::Sha512,
+    },
 ];
 
 /// The credential that a password has matched.
@@ -63,9 +68,9 @@ impl Logins {
     /// Returns whether one of the named listeners enables PLAIN or SCRAM.
     pub fn accepts_passwords(&self, listeners: &[String]) -> bool {
         self.is_enabled(listeners, SaslMechanism::Plain)
-            || SCRAM
+            || SCRAM_VARIANTS
                 .iter()
-                .any(|(name, ..)| self.is_enabled(listeners, *name))
+                .any(|scram| self.is_enabled(listeners, scram.in_config))
     }
 
     /// Returns the credential with which one of the named listeners would accept the password.
@@ -88,28 +93,35 @@ impl Logins {
             return Some(MatchedCredential::Plain);
         }
 
-        for (name, hash, mechanism) in SCRAM {
-            if !self.is_enabled(listeners, name) {
-                continue;
-            }
+        SCRAM_VARIANTS
+            .iter()
+            .filter(|scram| self.is_enabled(listeners, scram.in_config))
+            .find_map(|scram| self.check_scram_password(scram, image, user, password))
+    }
 
-            // An unknown user gets a decoy, a made-up credential, so that the password is hashed in
-            // either case.
-            let stored = image.scram.get(mechanism, user);
-            let credential = stored.and_then(|stored| usable(user, hash, stored));
-            let decoy = Credential::unknown_user_credential(user, hash, &self.decoy_secret);
-            let is_match = credential.unwrap_or(decoy).matches(password.as_bytes());
+    /// Returns the credential of the user for one SCRAM mechanism, if the password matches it.
+    fn check_scram_password(
+        &self,
+        scram: &ScramVariant,
+        image: &Image,
+        user: &str,
+        password: &str,
+    ) -> Option<MatchedCredential> {
+        let stored = image.scram.get(scram.in_metadata, user);
+        let credential = stored.and_then(|stored| usable(user, scram.algorithm, stored));
 
-            if is_match && let Some(stored) = stored {
-                return Some(MatchedCredential::Scram {
-                    user: user.to_owned(),
-                    mechanism,
-                    stored: stored.clone(),
-                });
-            }
+        // An unknown user gets a decoy, a made-up credential, so that the password is hashed in
+        // either case.
+        let decoy = Credential::unknown_user_credential(user, scram.algorithm, &self.decoy_secret);
+        if !credential.unwrap_or(decoy).matches(password.as_bytes()) {
+            return None;
         }
 
-        None
+        Some(MatchedCredential::Scram {
+            user: user.to_owned(),
+            mechanism: scram.in_metadata,
+            stored: stored?.clone(),
+        })
     }
 
     fn is_enabled(&self, listeners: &[String], mechanism: SaslMechanism) -> bool {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use ottla_base::ErrorCode;
 use tokio::time::sleep;
@@ -18,26 +19,50 @@ pub fn handle(
     request: SaslAuthenticateRequest,
 ) -> MaybeReady<Response<SaslAuthenticateResponse>> {
     let token = request.auth_bytes;
-    let listener = &ctx.connection.listener;
-    let (awaits_token, verification) = ctx.connection.state.with(|login: &mut Login| {
-        let verification = login.start_verification(&token, &ctx.node, listener);
-        (login.awaits_token(), verification)
+    let next_step = ctx.connection.state.with(|login: &mut Login| {
+        if !login.awaits_token() {
+            return NextStep::RejectRequest;
+        }
+        match login.start_verification(&token, &ctx.node, &ctx.connection.listener) {
+            Some(verification) => NextStep::AwaitVerification(verification),
+            None => NextStep::ProcessToken,
+        }
     });
-    if !awaits_token {
-        let text = "SaslAuthenticate request received after successful authentication";
-        return MaybeReady::Now(failed(ErrorCode::IllegalSaslState, text).into());
-    }
 
-    // Most tokens are verified at once. For the others, `verification` does the slow work, such as
-    // checking a signature. An `exclusive` response makes later requests of the connection wait,
-    // because they depend on the result of the login.
-    let Some(verification) = verification else {
-        return match process_token(ctx, &token, None) {
+    match next_step {
+        NextStep::RejectRequest => {
+            let text = "SaslAuthenticate request received after successful authentication";
+            MaybeReady::Now(failed(ErrorCode::IllegalSaslState, text).into())
+        }
+        NextStep::ProcessToken => match process_token(ctx, &token, None) {
             Ok(response) => MaybeReady::Now(response.into()),
             Err(failure) => MaybeReady::exclusive(refuse(failure, ctx.node.logins.failure_delay)),
-        };
-    };
+        },
+        NextStep::AwaitVerification(verification) => {
+            respond_after_verification(ctx, token, verification)
+        }
+    }
+}
 
+/// The slow part of verifying a token, such as checking a signature.
+type Verification = BoxFuture<'static, Option<VerificationData>>;
+
+/// How a request continues, depending on the state of the login.
+enum NextStep {
+    /// The login expects no token.
+    RejectRequest,
+    /// The token can be verified at once, as most can.
+    ProcessToken,
+    AwaitVerification(Verification),
+}
+
+/// The response is `exclusive`, so later requests of the connection wait. They depend on the result
+/// of the login.
+fn respond_after_verification(
+    ctx: &Ctx,
+    token: Bytes,
+    verification: Verification,
+) -> MaybeReady<Response<SaslAuthenticateResponse>> {
     let ctx = ctx.clone();
     MaybeReady::exclusive(async move {
         match process_token(&ctx, &token, verification.await) {

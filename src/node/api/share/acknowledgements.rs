@@ -42,53 +42,64 @@ impl Acknowledger<'_> {
         &self,
         topics: &[FetchTopic],
     ) -> impl Future<Output = Vec<Acknowledged>> + Send + use<> {
-        let image = self.ctx.image();
-        let mut outcomes = Vec::new();
-
-        // As in Kafka, only the last entry of a repeated partition counts. The loops run backwards,
-        // so that this entry is the first one they see.
-        let mut seen = HashSet::new();
-        for topic in topics.iter().rev() {
-            let topic_error = self.topic_error(&image, topic);
-            for partition in topic.partitions.iter().rev() {
-                let id = TopicIdPartition {
-                    topic_id: topic.topic_id,
-                    partition: partition.partition_index,
-                };
-                if !seen.insert(id) {
-                    continue;
-                }
-
-                let outcome = self.apply_partition(&image, id, partition, topic_error);
-                outcomes.push((id, outcome));
-            }
-        }
+        let mut outcomes = self.apply_each_partition(topics);
 
         // As in Kafka, the response includes partitions without acknowledgements only if another
         // partition has some.
         let has_acknowledgements = outcomes
             .iter()
-            .any(|(_, outcome)| matches!(outcome, Outcome::Applied(_)));
+            .any(|(_, outcome)| matches!(outcome, Outcome::Submitted(_)));
         if !has_acknowledgements {
             outcomes.retain(|(_, outcome)| !matches!(outcome, Outcome::Empty));
         }
 
-        let in_request_order = outcomes.into_iter().rev();
-        join_all(in_request_order.map(|(id, outcome)| outcome.complete(id)))
+        join_all(
+            outcomes
+                .into_iter()
+                .map(|(id, outcome)| outcome.complete(id)),
+        )
     }
 
-    /// Returns an error if the topic does not exist or the client may not read it.
-    fn topic_error(&self, image: &Image, topic: &FetchTopic) -> Option<ErrorCode> {
+    /// Applies the acknowledgements of each partition, and returns the outcomes in request order.
+    ///
+    /// As in Kafka, only the last entry of a repeated partition counts. The loops run backwards, so
+    /// that this entry is the first one they see.
+    fn apply_each_partition(&self, topics: &[FetchTopic]) -> Vec<(TopicIdPartition, Outcome)> {
+        let image = self.ctx.image();
+        let mut outcomes = Vec::new();
+        let mut seen = HashSet::new();
+
+        for topic in topics.iter().rev() {
+            let access = self.topic_access(&image, topic);
+            for partition in topic.partitions.iter().rev() {
+                let id = TopicIdPartition {
+                    topic_id: topic.topic_id,
+                    partition: partition.partition_index,
+                };
+                let is_last_entry = seen.insert(id);
+                if is_last_entry {
+                    outcomes.push((id, self.apply_partition(&image, id, partition, access)));
+                }
+            }
+        }
+
+        outcomes.reverse();
+        outcomes
+    }
+
+    fn topic_access(&self, image: &Image, topic: &FetchTopic) -> TopicAccess {
         let Some(topic) = image.topics.by_id(topic.topic_id) else {
-            return Some(ErrorCode::UnknownTopicId);
+            return TopicAccess::UnknownTopic;
         };
-        if !self
+
+        if self
             .ctx
             .authorize(Operation::Read, Resource::Topic, &topic.name)
         {
-            return Some(ErrorCode::TopicAuthorizationFailed);
+            TopicAccess::Allowed
+        } else {
+            TopicAccess::Denied
         }
-        None
     }
 
     fn apply_partition(
@@ -96,18 +107,18 @@ impl Acknowledger<'_> {
         image: &Image,
         id: TopicIdPartition,
         partition: &FetchPartition,
-        topic_error: Option<ErrorCode>,
+        access: TopicAccess,
     ) -> Outcome {
         // An unknown topic id takes precedence over invalid batches, and those over a missing
         // permission.
-        if topic_error == Some(ErrorCode::UnknownTopicId) {
+        if access == TopicAccess::UnknownTopic {
             return Outcome::Refused(ErrorCode::UnknownTopicId);
         }
         let Some(batches) = self.parse_batches(&partition.acknowledgement_batches) else {
             return Outcome::Refused(ErrorCode::InvalidRequest);
         };
-        if let Some(error) = topic_error {
-            return Outcome::Refused(error);
+        if access == TopicAccess::Denied {
+            return Outcome::Refused(ErrorCode::TopicAuthorizationFailed);
         }
 
         let topic = image.topics.by_id(id.topic_id);
@@ -125,24 +136,18 @@ impl Acknowledger<'_> {
     /// Passes valid acknowledgements to the share partition, and counts them once they are
     /// persisted.
     fn acknowledge(&self, id: TopicIdPartition, batches: Vec<AcknowledgedBatch>) -> Outcome {
-        let Some(share) = self
-            .ctx
-            .node
-            .shares
-            .partitions
-            .get(&self.member.group_id, &id)
-        else {
-            // The group has no share partition on this node, so no records are acquired here. This
-            // is `Applied` and not `Refused`, because the request itself is valid.
-            // `Unwritten` carries the error code of acknowledgements that were not persisted.
+        let share_partitions = &self.ctx.node.shares.partitions;
+        let Some(share) = share_partitions.get(&self.member.group_id, &id) else {
+            // The acknowledgements are valid, but the group has acquired no records on this node.
+            // They are reported like acknowledgements that could not be persisted.
             let error = AcknowledgeError::Unwritten(ErrorCode::UnknownTopicOrPartition);
-            return Outcome::Applied(ready(Err(error)).boxed());
+            return Outcome::Submitted(ready(Err(error)).boxed());
         };
 
         let node = self.ctx.node.clone();
         let persisted = share.acknowledge(&self.member.member_id, &batches, self.settings);
         let counted = persisted.map_ok(move |()| node.meters.events.record_acknowledged(&batches));
-        Outcome::Applied(counted.boxed())
+        Outcome::Submitted(counted.boxed())
     }
 
     /// Returns `None` if the batches are invalid or out of order.
@@ -201,13 +206,21 @@ impl Acknowledger<'_> {
     }
 }
 
+/// Whether the client may read a topic of the request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TopicAccess {
+    UnknownTopic,
+    Denied,
+    Allowed,
+}
+
 /// State of the acknowledgements for a partition before they are persisted.
 enum Outcome {
     Refused(ErrorCode),
     /// The request has no acknowledgements for the partition.
     Empty,
-    /// The future completes when the acknowledgements are persisted or have failed.
-    Applied(BoxFuture<'static, Result<(), AcknowledgeError>>),
+    /// The acknowledgements are valid. The future completes when they are persisted or have failed.
+    Submitted(BoxFuture<'static, Result<(), AcknowledgeError>>),
 }
 
 impl Outcome {
@@ -215,7 +228,7 @@ impl Outcome {
         let (error, message) = match self {
             Self::Refused(error) => (error, None),
             Self::Empty => (ErrorCode::None, None),
-            Self::Applied(result) => match result.await {
+            Self::Submitted(result) => match result.await {
                 Ok(()) => (ErrorCode::None, None),
                 Err(error) => (error.code(), Some(error.to_string())),
             },

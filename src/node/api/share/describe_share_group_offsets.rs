@@ -182,8 +182,9 @@ async fn describe_topics(
         .map(|(name, partitions)| describe_topic(ctx, image, group_id, name, partitions));
     let mut described = join_all(descriptions).await;
 
-    // Unknown topics have the nil id, and `false` sorts before `true`.
-    described.sort_by_key(|topic| topic.topic_id.is_nil());
+    // The sort is stable, and moves the unknown topics to the end.
+    let is_unknown = |topic: &DescribedTopic| topic.topic_id.is_nil();
+    described.sort_by_key(is_unknown);
     described
 }
 
@@ -245,7 +246,8 @@ async fn describe_partition(
             lag,
             ..DescribedPartition::default()
         },
-        // The end offset of the partition could not be read, so the lag is unknown.
+        // The end offset of the partition could not be read. The response has only the error, and
+        // its start offset is 0, unlike that of an authorization error.
         Err(error) => DescribedPartition {
             start_offset: 0,
             ..failed(index, error)

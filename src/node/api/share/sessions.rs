@@ -60,20 +60,6 @@ struct SessionPartition {
     must_include: bool,
 }
 
-impl Session {
-    /// Stores the result of a partition, and returns whether the response includes it.
-    fn record_result(&mut self, id: &TopicIdPartition, result: PartitionResult) -> bool {
-        let has_content = result.is_error || result.has_records;
-        let Some(partition) = self.partitions.get_mut(id) else {
-            return has_content;
-        };
-
-        let is_included = has_content || partition.must_include;
-        partition.must_include = result.is_error;
-        is_included
-    }
-}
-
 /// Session fields of a request.
 pub struct SessionRequest {
     pub epoch: i32,
@@ -126,16 +112,7 @@ impl ShareFetchState {
             epoch => {
                 let mut sessions = self.sessions.lock();
                 let session = sessions.advance(member, epoch)?;
-
-                for id in request.added {
-                    session
-                        .partitions
-                        .entry(id)
-                        .or_insert(SessionPartition { must_include: true });
-                }
-                for partition in &request.forgotten {
-                    session.partitions.remove(partition);
-                }
+                session.update_partitions(request.added, &request.forgotten);
                 Ok(session.partitions.keys().copied().collect())
             }
         }
@@ -147,7 +124,7 @@ impl ShareFetchState {
     pub fn accept_epoch(&self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
         let mut sessions = self.sessions.lock();
         match epoch {
-            // Only ShareFetch can open a session, and `fetch` does not call this function for that.
+            // A request without partitions to fetch, such as ShareAcknowledge, opens no session.
             INITIAL_EPOCH => return Err(ErrorCode::InvalidShareSessionEpoch),
             FINAL_EPOCH => sessions.get_mut(member)?.epoch = FINAL_EPOCH,
             epoch => {
@@ -209,18 +186,16 @@ impl ShareFetchState {
         added: Vec<TopicIdPartition>,
     ) -> Result<Vec<TopicIdPartition>, ErrorCode> {
         // The first response includes all partitions, so the second one need not repeat any.
-        let partitions: BTreeMap<_, _> = added
-            .into_iter()
-            .map(|id| {
-                (
-                    id,
-                    SessionPartition {
-                        must_include: false,
-                    },
-                )
-            })
-            .collect();
-        let fetched = partitions.keys().copied().collect();
+        let mut partitions = BTreeMap::new();
+        for partition in added {
+            partitions.insert(
+                partition,
+                SessionPartition {
+                    must_include: false,
+                },
+            );
+        }
+        let to_fetch = partitions.keys().copied().collect();
         let id = self.sessions.lock().insert(member, partitions)?;
 
         let handle = SessionHandle {
@@ -228,19 +203,24 @@ impl ShareFetchState {
             member: member.clone(),
             id,
         };
+        self.store_handle(connection, handle);
+        Ok(to_fetch)
+    }
 
-        // Dropping a handle locks the sessions and may release records. The closure therefore
-        // returns the obsolete handles, so that they are dropped after the connection state is
-        // unlocked.
-        let _obsolete = connection
-            .state
-            .with(|handles: &mut HashMap<Member, SessionHandle>| {
-                let ended = self.remove_ended(handles);
-                let replaced = handles.insert(member.clone(), handle);
-                (ended, replaced)
-            });
+    /// Stores the handle of a new session in its connection, and drops obsolete handles.
+    fn store_handle(&self, connection: &ConnectionInfo, handle: SessionHandle) {
+        let obsolete_handles =
+            connection
+                .state
+                .with(|handles: &mut HashMap<Member, SessionHandle>| {
+                    let ended = self.remove_ended(handles);
+                    let replaced = handles.insert(handle.member.clone(), handle);
+                    (ended, replaced)
+                });
 
-        Ok(fetched)
+        // Dropping a handle locks the sessions and may release records, so it must happen after the
+        // connection state is unlocked.
+        drop(obsolete_handles);
     }
 
     /// Removes and returns the handles of a connection whose sessions have ended. Otherwise a
@@ -339,6 +319,32 @@ impl Sessions {
 
         session.epoch = next_epoch(epoch);
         Ok(session)
+    }
+}
+
+impl Session {
+    /// Adds and removes partitions. The next response includes those that are new in the session.
+    fn update_partitions(&mut self, added: Vec<TopicIdPartition>, forgotten: &[TopicIdPartition]) {
+        for id in added {
+            self.partitions
+                .entry(id)
+                .or_insert(SessionPartition { must_include: true });
+        }
+        for id in forgotten {
+            self.partitions.remove(id);
+        }
+    }
+
+    /// Stores the result of a partition, and returns whether the response includes it.
+    fn record_result(&mut self, id: &TopicIdPartition, result: PartitionResult) -> bool {
+        let has_content = result.is_error || result.has_records;
+        let Some(partition) = self.partitions.get_mut(id) else {
+            return has_content;
+        };
+
+        let is_included = has_content || partition.must_include;
+        partition.must_include = result.is_error;
+        is_included
     }
 }
 

@@ -95,14 +95,6 @@ struct Target {
     share: Result<Arc<SharePartition>, ErrorCode>,
 }
 
-/// Result of reading all partitions once, without acquiring records.
-pub struct ReadPass {
-    /// One entry for each target of the plan, in the same order.
-    reads: Vec<PartitionRead>,
-    /// True if there is enough data, or if the response must not wait.
-    is_enough: bool,
-}
-
 /// Where the read of a partition starts.
 enum Position<'a> {
     At {
@@ -115,6 +107,11 @@ enum Position<'a> {
 }
 
 impl Target {
+    /// Returns whether the member could read the partition when the request arrived.
+    fn was_readable(&self) -> bool {
+        self.share.is_ok()
+    }
+
     fn position(&self, settings: &ShareSettings) -> Position<'_> {
         let share = match &self.share {
             Ok(share) => share,
@@ -128,6 +125,15 @@ impl Target {
     }
 }
 
+/// Result of reading all partitions once, without acquiring records.
+pub struct ReadPass {
+    /// One entry for each target of the plan, in the same order.
+    reads: Vec<PartitionRead>,
+    /// True if there is enough data, or if the response must not wait.
+    is_enough: bool,
+}
+
+/// Result of reading one partition.
 enum PartitionRead {
     /// No records can be acquired at the moment, for example because the share partition is loading
     /// or has reached its limit of record locks. The response leaves the partition out.
@@ -139,6 +145,16 @@ enum PartitionRead {
 }
 
 impl PartitionRead {
+    fn is_unavailable(&self) -> bool {
+        match self {
+            // A failed download from remote storage has this error. After an immediate response,
+            // the member would retry at once and get the same error.
+            Self::Failed(ErrorCode::UnknownServerError) => false,
+            Self::Failed(_) => true,
+            Self::Skipped | Self::Batches(_) | Self::Empty => false,
+        }
+    }
+
     /// Returns whether the read has stopped at the end of a segment although later segments have
     /// data. Waiting would then not add any.
     fn has_more(&self) -> bool {
@@ -166,8 +182,7 @@ impl Plan {
         mut partitions: Vec<TopicIdPartition>,
     ) -> Self {
         // The first partitions can use up the limits, so each request of a session starts with a
-        // different one.
-        // The conversion fails for epoch -1, which closes the session and fetches nothing.
+        // different one. A negative epoch closes the session and fetches nothing.
         if let Ok(epoch) = usize::try_from(limits.epoch)
             && !partitions.is_empty()
         {
@@ -245,32 +260,26 @@ impl Plan {
     /// Other errors are returned when the wait ends; otherwise a member without permission for one
     /// of its topics would retry in a tight loop.
     fn needs_immediate_response(&self, reads: &[PartitionRead]) -> bool {
-        let is_unavailable = |read: &PartitionRead| match read {
-            // A failed download from remote storage has this error. After an immediate response,
-            // the member would retry at once and get the same error.
-            PartitionRead::Failed(ErrorCode::UnknownServerError) => false,
-            PartitionRead::Failed(_) => true,
-            PartitionRead::Skipped | PartitionRead::Batches(_) | PartitionRead::Empty => false,
-        };
-
+        let were_all_unreadable = !self.targets.iter().any(Target::was_readable);
         let has_become_unavailable = self
             .targets
             .iter()
             .zip(reads)
-            .any(|(target, read)| target.share.is_ok() && is_unavailable(read));
-        has_become_unavailable || self.targets.iter().all(|target| target.share.is_err())
+            .any(|(target, read)| target.was_readable() && read.is_unavailable());
+
+        were_all_unreadable || has_become_unavailable
     }
 
-    /// Acquires the available records for the member. `is_last` is true if the request must not
-    /// wait any longer.
+    /// Acquires the available records for the member. `is_last_attempt` is true if the request must
+    /// not wait any longer.
     pub fn acquire(
         &self,
         pass: ReadPass,
         settings: &ShareSettings,
         now_ms: i64,
-        is_last: bool,
+        is_last_attempt: bool,
     ) -> Acquisition {
-        if !pass.is_enough && !is_last {
+        if !pass.is_enough && !is_last_attempt {
             return Acquisition::TooLittle;
         }
 
@@ -283,9 +292,10 @@ impl Plan {
             partition.records_bytes() > 0 || partition.error != ErrorCode::None
         });
 
-        // The pass has found records, but none could be acquired, and there is no error to report.
-        // Try again while there is time, instead of sending an empty response.
-        if has_found_records && !has_results && !is_last {
+        // If other members were faster, try again while there is time, instead of sending an empty
+        // response.
+        let is_taken_by_others = has_found_records && !has_results;
+        if is_taken_by_others && !is_last_attempt {
             Acquisition::TakenByOthers
         } else {
             Acquisition::Done(fetched)
@@ -346,9 +356,9 @@ impl Plan {
             .collect();
 
         loop {
-            let is_last = Instant::now() >= deadline;
+            let is_last_attempt = Instant::now() >= deadline;
             let pass = self.read_or_offload(*settings).await;
-            match self.acquire(pass, settings, clock.monotonic_ms(), is_last) {
+            match self.acquire(pass, settings, clock.monotonic_ms(), is_last_attempt) {
                 Acquisition::Done(fetched) => return fetched,
                 // More records may already be available, so read again without waiting for a
                 // change.

@@ -70,28 +70,60 @@ pub(super) use handler;
 pub fn submit_commands<Q: Request<StateOperation, Response>>(
     ctx: &Ctx,
     group_id: String,
-    mut topics: ByPartition<Q>,
+    topics: ByPartition<Q>,
 ) -> impl Future<Output = ByPartition<Result<Q::Response, ErrorCode>>> + Send + use<Q> {
     let is_allowed = ctx.authorize_cluster(Operation::ClusterAction);
+    let is_ignored = is_allowed && is_incomplete(ctx, &group_id, &topics);
+    let topics = if is_ignored { Vec::new() } else { topics };
 
-    if is_allowed && is_incomplete(ctx, &group_id, &topics) {
-        topics.clear();
+    let submitter = Submitter {
+        ctx,
+        is_allowed,
+        group_hash: java_hash_code(&group_id),
+        group_id: group_id.into(),
+    };
+
+    let mut topic_responses = Vec::with_capacity(topics.len());
+    for (topic_id, partitions) in topics {
+        let mut responses = Vec::with_capacity(partitions.len());
+        for (partition, request) in partitions {
+            responses.push(submitter.submit(topic_id, partition, request));
+        }
+
+        let responses = join_all(responses);
+        topic_responses.push(async move { (topic_id, responses.await) });
     }
+    join_all(topic_responses)
+}
 
-    let coordinator = &ctx.node.share_persister.local;
-    // The hash of the group id is part of the key's hash, which selects the shard. It is computed
-    // once for all partitions.
-    let group_hash = java_hash_code(&group_id);
-    let group_id: Arc<str> = group_id.into();
+/// Sends the commands of one request to the local share coordinator.
+struct Submitter<'a> {
+    ctx: &'a Ctx,
+    /// Whether the client has CLUSTER_ACTION.
+    is_allowed: bool,
+    group_id: Arc<str>,
+    /// Part of the hash of each key, which selects the shard. It is computed once for all
+    /// partitions.
+    group_hash: i32,
+}
 
-    let submit = |topic_id: Uuid, partition: i32, request: Q| {
-        let key = ShareStateKey {
-            group_id: group_id.clone(),
-            topic_id,
-            partition,
-        };
-        let response = if is_allowed {
-            Some(coordinator.submit(key, group_hash, request.into_command()))
+impl Submitter<'_> {
+    /// Sends the command of one partition before it returns. The future has the index of the
+    /// partition and its result.
+    fn submit<Q: Request<StateOperation, Response>>(
+        &self,
+        topic_id: Uuid,
+        partition: i32,
+        request: Q,
+    ) -> impl Future<Output = (i32, Result<Q::Response, ErrorCode>)> + Send + use<Q> {
+        let response = if self.is_allowed {
+            let key = ShareStateKey {
+                group_id: self.group_id.clone(),
+                topic_id,
+                partition,
+            };
+            let coordinator = &self.ctx.node.share_persister.local;
+            Some(coordinator.submit(key, self.group_hash, request.into_command()))
         } else {
             None
         };
@@ -102,17 +134,7 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
                 None => (partition, Err(ErrorCode::ClusterAuthorizationFailed)),
             }
         }
-    };
-
-    let topics = topics.into_iter().map(|(topic_id, partitions)| {
-        let responses: Vec<_> = partitions
-            .into_iter()
-            .map(|(partition, request)| submit(topic_id, partition, request))
-            .collect();
-        let partitions = join_all(responses);
-        async move { (topic_id, partitions.await) }
-    });
-    join_all(topics.collect::<Vec<_>>())
+    }
 }
 
 /// Returns whether the request lacks the group id or the partitions of a topic.

@@ -47,15 +47,18 @@ impl TelemetryState {
         subscription: &Subscription,
         f: impl FnOnce(&mut Self) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
-        if self.id == id && self.subscription_id == subscription.id {
+        let is_same_instance = self.id == id;
+        if is_same_instance && self.subscription_id == subscription.id {
             return f(self);
         }
 
-        let mut new = Self::new(id, subscription);
-        let result = f(&mut new);
-        if self.id == id || result.is_ok() {
-            *self = new;
+        let mut new_state = Self::new(id, subscription);
+        let result = f(&mut new_state);
+        if result.is_err() && !is_same_instance {
+            return result;
         }
+
+        *self = new_state;
         result
     }
 
@@ -116,8 +119,7 @@ impl TelemetryState {
             return Err(ErrorCode::InvalidRequest);
         }
 
-        let is_first_push_after_get = self.last_get_ms.is_some() && !self.pushed_since_get();
-        if is_first_push_after_get || self.is_due(self.last_push_ms, now_ms) {
+        if self.is_first_push_after_get() || self.is_due(self.last_push_ms, now_ms) {
             self.last_push_ms = Some(now_ms);
             return Ok(());
         }
@@ -130,8 +132,12 @@ impl TelemetryState {
         }
     }
 
-    fn pushed_since_get(&self) -> bool {
-        self.last_push_ms.is_some() && self.last_push_ms >= self.last_get_ms
+    fn is_first_push_after_get(&self) -> bool {
+        match (self.last_get_ms, self.last_push_ms) {
+            (None, _) => false,
+            (Some(_), None) => true,
+            (Some(get_ms), Some(push_ms)) => push_ms < get_ms,
+        }
     }
 
     fn is_due(&self, last_ms: Option<i64>, now_ms: i64) -> bool {
@@ -150,7 +156,7 @@ mod tests {
         }
     }
 
-    fn right() -> Result<(), ErrorCode> {
+    fn accept() -> Result<(), ErrorCode> {
         Ok(())
     }
 
@@ -163,9 +169,9 @@ mod tests {
         let mut client = instance();
         assert_eq!(client.admit_get(10), Ok(()));
         assert_eq!(client.admit_get(11), THROTTLED);
-        assert_eq!(client.push(12, false, right), Ok(()));
-        assert_eq!(client.push(13, false, right), THROTTLED);
-        assert_eq!(client.push(1012, false, right), Ok(()));
+        assert_eq!(client.push(12, false, accept), Ok(()));
+        assert_eq!(client.push(13, false, accept), THROTTLED);
+        assert_eq!(client.push(1012, false, accept), Ok(()));
         assert_eq!(client.admit_get(1013), THROTTLED);
         assert_eq!(client.admit_get(2012), Ok(()));
     }
@@ -173,14 +179,14 @@ mod tests {
     #[test]
     fn clients_may_retry_immediately_after_an_error() {
         let mut client = instance();
-        let wrong = || Err(ErrorCode::UnknownSubscriptionId);
+        let reject = || Err(ErrorCode::UnknownSubscriptionId);
 
         assert_eq!(
-            client.push(10, false, wrong),
+            client.push(10, false, reject),
             Err(ErrorCode::UnknownSubscriptionId)
         );
         assert_eq!(client.admit_get(10), Ok(()));
-        assert_eq!(client.push(11, false, right), THROTTLED);
+        assert_eq!(client.push(11, false, accept), THROTTLED);
         assert_eq!(client.admit_get(12), THROTTLED);
     }
 
@@ -201,8 +207,8 @@ mod tests {
 
         assert_eq!(call(own, &|client| client.admit_get(10)), Ok(()));
 
-        let wrong = || Err(ErrorCode::UnknownSubscriptionId);
-        let pushed = call(other, &|client| client.push(11, false, wrong));
+        let reject = || Err(ErrorCode::UnknownSubscriptionId);
+        let pushed = call(other, &|client| client.push(11, false, reject));
         assert_eq!(pushed, Err(ErrorCode::UnknownSubscriptionId));
 
         assert_eq!(call(own, &|client| client.admit_get(12)), THROTTLED);
@@ -213,11 +219,14 @@ mod tests {
     fn a_terminating_push_is_accepted_once_at_any_time() {
         let mut client = instance();
         assert_eq!(client.admit_get(10), Ok(()));
-        assert_eq!(client.push(11, false, right), Ok(()));
-        assert_eq!(client.push(12, true, right), Ok(()));
-        assert_eq!(client.push(13, true, right), Err(ErrorCode::InvalidRequest));
+        assert_eq!(client.push(11, false, accept), Ok(()));
+        assert_eq!(client.push(12, true, accept), Ok(()));
         assert_eq!(
-            client.push(14, false, right),
+            client.push(13, true, accept),
+            Err(ErrorCode::InvalidRequest)
+        );
+        assert_eq!(
+            client.push(14, false, accept),
             Err(ErrorCode::InvalidRequest)
         );
     }

@@ -161,11 +161,11 @@ pub async fn create_for_client(
         id: ctx.client_id.clone(),
     };
 
-    let quota = ctx.clone();
+    let client_ctx = ctx.clone();
     // The controller calls `permit` with the number of new partitions, which count toward the
     // client's partition mutation quota.
     let permit = move |partitions| {
-        quota.change_partitions(partitions).map_err(|_| {
+        client_ctx.try_charge_mutations(partitions).map_err(|_| {
             Problem::new(
                 ErrorCode::ThrottlingQuotaExceeded,
                 "the client's quota is used up",

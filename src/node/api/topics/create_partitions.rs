@@ -88,7 +88,7 @@ async fn create(
         .iter()
         .map(|topic| topic_name(&topic.topic))
         .collect();
-    let quota = ctx.partition_changes(STRICT_QUOTA_FROM);
+    let quota = ctx.mutation_quota(STRICT_QUOTA_FROM);
     let written = ctx
         .node
         .controller

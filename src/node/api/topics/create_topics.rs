@@ -142,7 +142,7 @@ async fn create(
     }
 
     let count = topics.len();
-    let quota = ctx.partition_changes(STRICT_QUOTA_FROM);
+    let quota = ctx.mutation_quota(STRICT_QUOTA_FROM);
     let written = ctx
         .node
         .controller

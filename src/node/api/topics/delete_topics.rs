@@ -13,7 +13,6 @@
 //!   response is sent.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -107,6 +106,37 @@ impl<'a> Permissions<'a> {
     }
 }
 
+/// Entries of the request with equal keys are duplicates.
+#[derive(PartialEq, Eq, Hash)]
+struct DuplicateKey {
+    name: Option<TopicName>,
+    id: Uuid,
+}
+
+impl DuplicateKey {
+    fn new(requested: &DeleteTopicState, resolved: &Resolved) -> Self {
+        match resolved {
+            // A name and an id can refer to the same topic, so only the id is compared.
+            Ok((_, id)) => Self {
+                name: None,
+                id: *id,
+            },
+            // Failed entries are compared as the client sent them.
+            Err(_) => Self {
+                name: requested.name.clone(),
+                id: requested.topic_id,
+            },
+        }
+    }
+}
+
+/// The first entry of the request that specifies a topic.
+struct FirstEntry<'a> {
+    requested: &'a DeleteTopicState,
+    /// Index of its result.
+    position: usize,
+}
+
 /// Resolves the topics of the request. Duplicates get a single result.
 fn resolve(
     permissions: &Permissions<'_>,
@@ -114,30 +144,25 @@ fn resolve(
     requested: &[DeleteTopicState],
 ) -> Vec<Resolved> {
     let mut resolved: Vec<Resolved> = Vec::with_capacity(requested.len());
-    // For each topic, the index of its result in `resolved`, and its first entry in the request.
-    let mut positions = HashMap::new();
+    let mut first_entries: HashMap<DuplicateKey, FirstEntry<'_>> = HashMap::new();
 
     for topic in requested {
         let result = resolve_topic(permissions, image, topic);
+        let key = DuplicateKey::new(topic, &result);
 
-        // Entries that resolve are compared by topic id, because a name and an id can refer to the
-        // same topic. Failed entries are compared as the client sent them.
-        let key = match &result {
-            Ok((_, id)) => (None, *id),
-            Err(_) => (topic.name.clone(), topic.topic_id),
+        let Some(first) = first_entries.get(&key) else {
+            let first = FirstEntry {
+                requested: topic,
+                position: resolved.len(),
+            };
+            first_entries.insert(key, first);
+            resolved.push(result);
+            continue;
         };
-        match positions.entry(key) {
-            Entry::Vacant(entry) => {
-                entry.insert((resolved.len(), topic));
-                resolved.push(result);
-            }
-            // The error replaces the result of the first entry, so the topic is not deleted.
-            Entry::Occupied(entry) => {
-                let (position, earlier) = *entry.get();
-                if let Some(first) = resolved.get_mut(position) {
-                    *first = Err(duplicate(topic, earlier, result));
-                }
-            }
+
+        // The error replaces the result of the first entry, so the topic is not deleted.
+        if let Some(first_result) = resolved.get_mut(first.position) {
+            *first_result = Err(duplicate(topic, first.requested, result));
         }
     }
 
@@ -221,13 +246,17 @@ fn resolve_id(permissions: &Permissions<'_>, image: &Image, id: Uuid) -> Resolve
 
 /// Deletes the resolved topics, and returns the results of all topics in request order.
 async fn delete(ctx: &Ctx, resolved: Vec<Resolved>) -> Vec<DeletableTopicResult> {
-    let ids: Vec<Uuid> = resolved.iter().flatten().map(|(_, id)| *id).collect();
+    let ids: Vec<Uuid> = resolved
+        .iter()
+        .filter_map(|topic| topic.as_ref().ok())
+        .map(|(_, id)| *id)
+        .collect();
     let outcomes = delete_on_controller(ctx, ids).await;
 
     let result = |resolved: Resolved| match resolved {
         Ok((name, id)) => match outcomes.get(&id) {
             Some(Err(problem)) => failed(Some(name), id, problem),
-            _ => DeletableTopicResult::default()
+            Some(Ok(())) | None => DeletableTopicResult::default()
                 .with_name(Some(name))
                 .with_topic_id(id),
         },
@@ -241,7 +270,7 @@ async fn delete_on_controller(ctx: &Ctx, ids: Vec<Uuid>) -> HashMap<Uuid, Result
         return HashMap::new();
     }
 
-    let quota = ctx.partition_changes(STRICT_QUOTA_FROM);
+    let quota = ctx.mutation_quota(STRICT_QUOTA_FROM);
     let topic_ids = ids.clone();
     let written = ctx
         .node

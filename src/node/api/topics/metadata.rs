@@ -13,6 +13,15 @@
 //! - Authorized operations (KIP-430) are returned for the cluster in versions 8-10, and for topics
 //!   from version 8 on.
 //!
+//! A request passes through these steps:
+//!
+//! 1. `handle` waits if a leader in the response is about to be replaced.
+//! 2. `respond` normalizes the request. If it has to wait for missing topics, it starts their
+//!    creation and waits.
+//! 3. `build_or_offload` selects the thread that builds the response.
+//! 4. `build_response` authorizes and describes the topics. It starts the creation of missing
+//!    topics unless step 2 has done so.
+//!
 //! A *reactor thread* of the async runtime serves many connections, so long work on it delays them
 //! all. Large responses are therefore built in another task, with a *CPU permit* that limits how
 //! many are built at once.
@@ -60,7 +69,7 @@ pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<Response<Encode
     // controller has fenced it and elected new leaders. That usually takes milliseconds, whereas
     // librdkafka would take up to a second to repeat the request.
     let is_relevant = |image: &Image, broker| leads_requested_partition(image, &request, broker);
-    let Some(fencing) = client_failover::fencing(ctx, &is_relevant) else {
+    let Some(fencing) = client_failover::pending_failover(ctx, &is_relevant) else {
         return respond(ctx, request);
     };
 
@@ -84,11 +93,12 @@ fn existing_topics<'a>(
     request: &'a MetadataRequest,
 ) -> impl Iterator<Item = &'a Topic> {
     let requested = request.topics.iter().flatten();
-    let named = requested.filter_map(move |topic| lookup(image, topic));
+    let named_topics = requested.filter_map(move |topic| lookup(image, topic));
 
-    // A null list selects all topics; `named` is then empty.
-    let all = request.topics.is_none().then(|| image.topics.iter());
-    named.chain(all.into_iter().flatten().map(Arc::as_ref))
+    // A null list selects all topics. At most one of the two iterators has elements.
+    let selects_all = request.topics.is_none();
+    let all_topics = image.topics.iter().take_while(move |_| selects_all);
+    named_topics.chain(all_topics.map(Arc::as_ref))
 }
 
 /// Normalizes the request, and waits for the creation of missing topics if that is enabled.
@@ -120,6 +130,22 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
             .ready()
             .await
     })
+}
+
+/// Returns whether a request of version 10 or 11 has a topic id or a null name. The schema of these
+/// versions allows both, but Kafka rejects them.
+fn has_unsupported_ids(ctx: &Ctx, request: &MetadataRequest) -> bool {
+    let uses_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_nil();
+    (10..=11).contains(&ctx.api_version) && request.topics.iter().flatten().any(uses_id)
+}
+
+fn refused(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
+    let topics = request.topics.iter().flatten().map(|topic| {
+        // Versions 10 and 11, which are rejected here, have no nullable topic name.
+        let name = topic.name.clone().unwrap_or_default();
+        topic_error(Some(name), topic.topic_id, error)
+    });
+    MetadataResponse::default().with_topics(topics.collect())
 }
 
 /// Removes duplicates and, if any topic has an id, the topics without one.
@@ -211,6 +237,47 @@ fn count_and_encode(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedRe
     EncodedResponse(ottla_wire::encode(ctx.api_key, ctx.api_version, response)).into()
 }
 
+/// Builds the response from one image, so that a topic cannot appear between its authorization and
+/// its description.
+fn build_response(
+    ctx: &Ctx,
+    mut request: MetadataRequest,
+    auto_creation: AutoCreation,
+) -> MetadataResponse {
+    let image = ctx.image();
+    let hidden = remove_unauthorized(ctx, &image, &mut request);
+    let (missing, errors) = authorize_creation(ctx, &image, &request);
+    if auto_creation == AutoCreation::Start {
+        auto_create::start(ctx, missing);
+    }
+
+    let brokers = endpoints::listed(ctx, &image, &request);
+    // Clients send admin requests to the "controller" of the response. That is a broker, which
+    // forwards them (KIP-590).
+    let controller_id = endpoints::admin_target(ctx, &brokers);
+    let brokers = brokers.into_iter().map(|broker| {
+        MetadataResponseBroker::default()
+            .with_node_id(BrokerId(broker.id))
+            .with_host(broker.host)
+            .with_port(broker.port)
+            .with_rack(broker.rack)
+    });
+
+    let mut topics = topic_responses(ctx, &image, &request, &errors);
+    topics.extend(hidden);
+
+    let with_cluster_operations =
+        request.include_cluster_authorized_operations && (8..=10).contains(&ctx.api_version);
+    let cluster_operations = operations::cluster_operations(ctx, with_cluster_operations);
+
+    MetadataResponse::default()
+        .with_brokers(brokers.collect())
+        .with_cluster_id(Some(StrBytes::from_string(ctx.node.cluster_id.clone())))
+        .with_controller_id(BrokerId(controller_id))
+        .with_cluster_authorized_operations(cluster_operations)
+        .with_topics(topics)
+}
+
 /// Removes the topics that the client may not describe from the request, and returns their error
 /// responses.
 fn remove_unauthorized(
@@ -265,22 +332,6 @@ fn requested_name(topic: &MetadataRequestTopic) -> &str {
     topic.name.as_ref().map_or("", |name| name.as_str())
 }
 
-/// Returns whether a request of version 10 or 11 has a topic id or a null name. The schema of these
-/// versions allows both, but Kafka rejects them.
-fn has_unsupported_ids(ctx: &Ctx, request: &MetadataRequest) -> bool {
-    let uses_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_nil();
-    (10..=11).contains(&ctx.api_version) && request.topics.iter().flatten().any(uses_id)
-}
-
-fn refused(request: &MetadataRequest, error: ErrorCode) -> MetadataResponse {
-    let topics = request.topics.iter().flatten().map(|topic| {
-        // Versions 10 and 11, which are rejected here, have no nullable topic name.
-        let name = topic.name.clone().unwrap_or_default();
-        topic_error(Some(name), topic.topic_id, error)
-    });
-    MetadataResponse::default().with_topics(topics.collect())
-}
-
 /// Errors of the topics that may not be created, by topic name.
 type CreationErrors = HashMap<String, ErrorCode>;
 
@@ -323,47 +374,6 @@ fn authorize_creation(
     (allowed, errors.collect())
 }
 
-/// Builds the response from one image, so that a topic cannot appear between its authorization and
-/// its description.
-fn build_response(
-    ctx: &Ctx,
-    mut request: MetadataRequest,
-    auto_creation: AutoCreation,
-) -> MetadataResponse {
-    let image = ctx.image();
-    let hidden = remove_unauthorized(ctx, &image, &mut request);
-    let (missing, errors) = authorize_creation(ctx, &image, &request);
-    if auto_creation == AutoCreation::Start {
-        auto_create::start(ctx, missing);
-    }
-
-    let brokers = endpoints::listed(ctx, &image, &request);
-    // Clients send admin requests to the "controller" of the response. That is a broker, which
-    // forwards them (KIP-590).
-    let controller_id = endpoints::admin_target(ctx, &brokers);
-    let brokers = brokers.into_iter().map(|broker| {
-        MetadataResponseBroker::default()
-            .with_node_id(BrokerId(broker.id))
-            .with_host(broker.host)
-            .with_port(broker.port)
-            .with_rack(broker.rack)
-    });
-
-    let mut topics = topic_responses(ctx, &image, &request, &errors);
-    topics.extend(hidden);
-
-    let with_cluster_operations =
-        request.include_cluster_authorized_operations && (8..=10).contains(&ctx.api_version);
-    let cluster_operations = operations::cluster_operations(ctx, with_cluster_operations);
-
-    MetadataResponse::default()
-        .with_brokers(brokers.collect())
-        .with_cluster_id(Some(StrBytes::from_string(ctx.node.cluster_id.clone())))
-        .with_controller_id(BrokerId(controller_id))
-        .with_cluster_authorized_operations(cluster_operations)
-        .with_topics(topics)
-}
-
 /// Describes the requested topics, which are already authorized, or all topics that the client may
 /// describe.
 fn topic_responses(
@@ -372,38 +382,38 @@ fn topic_responses(
     request: &MetadataRequest,
     errors: &CreationErrors,
 ) -> Vec<MetadataResponseTopic> {
-    let operations = |name: &str| {
-        operations::topic_operations(ctx, request.include_topic_authorized_operations, name)
-    };
+    let with_operations = request.include_topic_authorized_operations;
     let describe_existing = |topic: &Topic| {
-        existing_topic_response(ctx, image, topic)
-            .with_topic_authorized_operations(operations(&topic.name))
-    };
-    let describe_missing = |requested: &MetadataRequestTopic| {
-        let mut response = missing_topic_response(requested, errors);
-        if let Some(name) = &response.name
-            && response.error_code != ErrorCode::TopicAuthorizationFailed.code()
-        {
-            response.topic_authorized_operations = operations(name);
-        }
-        response
+        let response = existing_topic_response(ctx, image, topic);
+        let operations = operations::topic_operations(ctx, with_operations, &topic.name);
+        response.with_topic_authorized_operations(operations)
     };
 
-    match &request.topics {
-        Some(requested) => requested
-            .iter()
-            .map(|requested| match lookup(image, requested) {
-                Some(topic) => describe_existing(topic),
-                None => describe_missing(requested),
-            })
-            .collect(),
-        None => image
+    let Some(requested_topics) = &request.topics else {
+        return image
             .topics
             .iter()
             .filter(|topic| ctx.allows(Operation::Describe, Resource::Topic, &topic.name))
             .map(|topic| describe_existing(topic))
-            .collect(),
+            .collect();
+    };
+
+    let mut responses = Vec::with_capacity(requested_topics.len());
+    for requested in requested_topics {
+        if let Some(topic) = lookup(image, requested) {
+            responses.push(describe_existing(topic));
+            continue;
+        }
+
+        let mut response = missing_topic_response(requested, errors);
+        let is_denied = response.error_code == ErrorCode::TopicAuthorizationFailed.code();
+        if !is_denied && let Some(name) = &response.name {
+            response.topic_authorized_operations =
+                operations::topic_operations(ctx, with_operations, name);
+        }
+        responses.push(response);
     }
+    responses
 }
 
 /// Finds a topic by its id, or by its name if the request has no id for it.

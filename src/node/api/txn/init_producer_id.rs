@@ -78,8 +78,8 @@ fn authorize(ctx: &Ctx, transactional_id: Option<&str>) -> Result<(), ErrorCode>
     let may_write =
         ctx.allows_on_cluster(Operation::IdempotentWrite) || ctx.allows_write_to_any_topic();
     if !may_write {
-        // The producer stops here, before a Produce request names its topic. Kafka does not log
-        // this denial.
+        // Kafka does not log this denial. It is recorded in the activity statistics, because the
+        // producer sends no Produce request whose denial would show the missing permission.
         ctx.record_denial(Operation::IdempotentWrite, Resource::Cluster, CLUSTER);
         return Err(ErrorCode::ClusterAuthorizationFailed);
     }

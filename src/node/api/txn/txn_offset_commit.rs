@@ -38,13 +38,16 @@ pub fn handle(
 ) -> MaybeReady<TxnOffsetCommitResponse> {
     let version = ctx.api_version;
     let refusal = authorization_error(ctx, &request);
-    let topics = std::mem::take(&mut request.topics)
+    let requested_topics = std::mem::take(&mut request.topics)
         .into_iter()
         .map(commit_topic);
-    let by_id = version >= TOPIC_IDS_FROM;
-    let (results, topics) = CommitResults::check(ctx, topics, by_id, refusal);
+    let has_topic_ids = version >= TOPIC_IDS_FROM;
 
-    if topics.is_empty() {
+    // `results` keeps the errors of the partitions that fail the checks. After a refusal of the
+    // whole request, all of them fail.
+    let (results, valid_topics) =
+        CommitResults::check(ctx, requested_topics, has_topic_ids, refusal);
+    if valid_topics.is_empty() {
         return MaybeReady::Now(response(results.into_errors(), version));
     }
     if request.group_id.is_empty() {
@@ -53,7 +56,7 @@ pub fn handle(
 
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let committed = verify_and_commit(&ctx, request, topics).await;
+        let committed = verify_and_commit(&ctx, request, valid_topics).await;
         response(results.complete(committed), version)
     })
 }
@@ -112,17 +115,7 @@ async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransac
     let index = ctx.node.groups.partition_for(&request.group_id);
     let support = Support::of_txn_offset_commit(ctx.api_version);
     let Some(partition) = ctx.node.replicas.by_name(CONSUMER_OFFSETS, index) else {
-        // This broker has no replica of the partition, so it is not the coordinator. If the
-        // partition does not exist at all, Kafka returns COORDINATOR_NOT_AVAILABLE instead. Only
-        // its verification detects that case, so the error applies only if the verification is
-        // enabled for this client.
-        let is_unknown = support.is_verified(&ctx.node)
-            && ctx.image().partition(CONSUMER_OFFSETS, index).is_none();
-        return Err(if is_unknown {
-            ErrorCode::CoordinatorNotAvailable
-        } else {
-            ErrorCode::NotCoordinator
-        });
+        return Err(missing_replica_error(ctx, index, support));
     };
 
     let verification = Verification {
@@ -146,6 +139,21 @@ async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransac
         producer_epoch: request.producer_epoch,
         guard,
     })
+}
+
+/// Returns the error for a group whose `__consumer_offsets` partition has no local replica.
+///
+/// The error is NOT_COORDINATOR, with one exception: Kafka's verification returns
+/// COORDINATOR_NOT_AVAILABLE for a partition that does not exist in the cluster.
+fn missing_replica_error(ctx: &Ctx, index: i32, support: Support) -> ErrorCode {
+    if !support.is_verified(&ctx.node) {
+        return ErrorCode::NotCoordinator;
+    }
+
+    match ctx.image().partition(CONSUMER_OFFSETS, index) {
+        Some(_) => ErrorCode::NotCoordinator,
+        None => ErrorCode::CoordinatorNotAvailable,
+    }
 }
 
 /// Converts a verification error to the corresponding error of a group coordinator.

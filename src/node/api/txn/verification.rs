@@ -116,11 +116,10 @@ impl LocalCheck {
             return Err(self);
         }
 
+        // Each job has either failed or needs no guard.
         let results = self.jobs.into_iter().map(|job| match job {
             SubmittedJob::Done(Err(error)) => Err(error.code()),
-            SubmittedJob::Done(Ok(guard)) => Ok(guard),
-            // Unreachable, because `is_final` excludes queued jobs.
-            SubmittedJob::Queued(_) => Ok(None),
+            _ => Ok(None),
         });
         Ok(results.collect())
     }
@@ -176,27 +175,34 @@ impl Verification {
     /// Waits for the local check, and verifies the partitions that have a guard with the
     /// coordinator. Returns one result for each target, in order.
     pub async fn complete(&self, check: LocalCheck) -> Vec<Verified> {
-        let mut results = check.results().await;
-
-        // A retry repeats the local check and may get a new guard. That is unsafe for older
-        // clients, whose epoch is the same in all transactions:
-        // 1. The first attempt fails, and the broker waits.
-        // 2. The producer aborts the transaction and starts the next one.
-        // 3. The retry verifies the new transaction, and the aborted batch is appended to it.
-        if self.support != Support::AddsPartitions {
-            return self.request_verification(results).await;
+        let local_results = check.results().await;
+        if self.support == Support::AddsPartitions {
+            self.request_with_retries(local_results).await
+        } else {
+            self.request_verification(local_results).await
         }
+    }
 
+    /// Like `request_verification`, but repeats the verification while the coordinator is not
+    /// ready.
+    ///
+    /// A retry repeats the local check and may get a new guard. That is safe only for clients that
+    /// increase their epoch with each transaction. For older clients, this could happen:
+    ///
+    /// 1. The first attempt fails, and the broker waits.
+    /// 2. The producer aborts the transaction and starts the next one.
+    /// 3. The retry verifies the new transaction, and the aborted batch is appended to it.
+    async fn request_with_retries(&self, mut local_results: Vec<Verified>) -> Vec<Verified> {
         let config = self.node.replicas.config();
         let mut retries = Retries::start(&*config);
         loop {
-            let responses = self.request_verification(results).await;
+            let responses = self.request_verification(local_results).await;
             let Some(delay) = retries.back_off(&responses, Instant::now()) else {
                 return responses;
             };
 
             sleep(delay).await;
-            results = self.check_locally().results().await;
+            local_results = self.check_locally().results().await;
         }
     }
 

@@ -140,16 +140,16 @@ impl<'a> Page<'a> {
     /// Writes a family of the kind [`Kind::Text`].
     pub fn text(&mut self, family: &'static Family, value: &str) {
         let mut samples = self.family(family);
-        samples.attributes(&[], [(samples.attribute, Value::Text(value))]);
+        samples.write_attributes(&[], [(samples.attribute, Value::Text(value))]);
     }
 
     /// Adds a sample with this name to its metric. The metric is created if it is new.
     fn add(&mut self, name: &str, metric_type: Type, help: &'static str, sample: Sample<'_>) {
-        // `NAME_count` and `NAME_sum` belong to the summary `NAME`, and have no `# TYPE` line of
-        // their own.
-        let metric_name = match (metric_type, name.rsplit_once('_')) {
-            (Type::Summary, Some((stem, "count" | "sum"))) if !self.has_rule_file() => stem,
-            _ => name,
+        let is_built_in_summary = metric_type == Type::Summary && !self.has_rule_file();
+        let metric_name = if is_built_in_summary {
+            summary_name(name)
+        } else {
+            name
         };
 
         // The name is only copied for the first sample.
@@ -190,6 +190,216 @@ impl<'a> Page<'a> {
             }
         }
         text
+    }
+}
+
+impl Samples<'_, '_> {
+    /// Writes the value of a gauge, or the count of a meter.
+    ///
+    /// `labels` has the label values in the order of `Family::labels`. Trailing values can be
+    /// omitted, as for the total over all topics.
+    pub fn with(&mut self, labels: &[&str], value: impl AsPrimitive<f64>) {
+        let value = value.as_();
+        if self.object.is_none() {
+            self.write_without_mbean(labels, value);
+            return;
+        }
+
+        match self.family.kind {
+            Kind::Meter => self.write_meter(labels, value, 1.0),
+            Kind::TimeMeter => self.write_meter(labels, value, NANOS_PER_SECOND),
+            Kind::Total => self.write_total(labels, value),
+            _ => self.write_numbers(labels, [(self.attribute, value)]),
+        }
+    }
+
+    /// Writes the count of a meter, and its rates in multiples of `unit` per second.
+    fn write_meter(&mut self, labels: &[&str], count: f64, unit: f64) {
+        let rates = self
+            .page
+            .rates
+            .update(self.family.name, labels, count / unit);
+
+        let attributes = [("Count", count)]
+            .into_iter()
+            .chain(RATES.into_iter().zip(rates));
+        self.write_numbers(labels, attributes);
+    }
+
+    /// Writes the two attributes of the kind [`Kind::Total`].
+    fn write_total(&mut self, labels: &[&str], total: f64) {
+        let [_, one_minute_rate, ..] = self.page.rates.update(self.family.name, labels, total);
+
+        let total_name = format!("{}-total", self.attribute);
+        let rate_name = format!("{}-rate", self.attribute);
+        self.write_numbers(
+            labels,
+            [(&*total_name, total), (&*rate_name, one_minute_rate)],
+        );
+    }
+
+    /// Writes a histogram in multiples of `unit`. Its quantiles are those of [`PERCENTILES`].
+    pub fn histogram(&mut self, labels: &[&str], values: &Distribution, unit: f64) {
+        let percentiles = PERCENTILES
+            .iter()
+            .zip(&values.quantiles)
+            .map(|((_, name), value)| (*name, *value));
+        let statistics = [
+            ("Min", values.min),
+            ("Max", values.max),
+            ("Mean", values.mean),
+            ("StdDev", values.standard_deviation),
+        ];
+
+        // Kafka's MBean has no sum, so only the built-in rules get one.
+        let sum = if self.page.has_rule_file() {
+            None
+        } else {
+            Some(("Sum", values.sum))
+        };
+
+        let scaled = percentiles
+            .chain(statistics)
+            .chain(sum)
+            .map(|(name, value)| (name, value / unit));
+        let attributes = [("Count", values.count as f64)].into_iter().chain(scaled);
+        self.write_numbers(labels, attributes);
+    }
+
+    /// Writes a sample under the name of its family, without applying any rule.
+    fn write_without_mbean(&mut self, labels: &[&str], value: f64) {
+        let Family {
+            name, kind, help, ..
+        } = *self.family;
+        // Families named `kafka_*` without an MBean imitate kafka-exporter. A setup with its own
+        // rule file already gets them from kafka-exporter itself, so its sums would count them
+        // twice.
+        if self.page.has_rule_file() && name.starts_with("kafka_") {
+            return;
+        }
+
+        let metric_type = if kind == Kind::Counter {
+            Type::Counter
+        } else {
+            Type::Gauge
+        };
+        let labels = self.label_text(labels);
+        let sample = Sample::Unique {
+            labels: [&labels, ""],
+            value,
+        };
+        self.page.add(name, metric_type, help, sample);
+    }
+
+    fn write_numbers<'v>(
+        &mut self,
+        labels: &[&str],
+        attributes: impl IntoIterator<Item = (&'v str, f64)>,
+    ) {
+        let attributes = attributes
+            .into_iter()
+            .map(|(name, value)| (name, Value::Number(value)));
+        self.write_attributes(labels, attributes);
+    }
+
+    /// Writes the attributes of one MBean under the names that the rules give them.
+    fn write_attributes<'v>(
+        &mut self,
+        labels: &[&str],
+        attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
+    ) {
+        if self.page.has_rule_file() {
+            self.apply_file_rules(labels, attributes);
+        } else {
+            self.apply_built_in_rules(labels, attributes);
+        }
+    }
+
+    /// Applies the built-in rules, which see the MBean without its tags.
+    fn apply_built_in_rules<'v>(
+        &mut self,
+        labels: &[&str],
+        attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
+    ) {
+        let help = self.family.help;
+        let labels = self.label_text(labels);
+
+        for (position, (name, value)) in attributes.into_iter().enumerate() {
+            let Some(series) = self.built_in_series_at(position, name, value) else {
+                continue;
+            };
+            let Some(value) = series.value(value) else {
+                continue;
+            };
+
+            let sample = Sample::Unique {
+                labels: [&labels, &series.labels],
+                value,
+            };
+            self.page
+                .add(&series.name, series.metric_type, help, sample);
+        }
+    }
+
+    /// Returns the series of the attribute at `position`, or `None` if it is not exported.
+    ///
+    /// All samples of a family have the same attributes in the same order. So the rules run for the
+    /// first sample, and later samples find the result by its position.
+    fn built_in_series_at(
+        &mut self,
+        position: usize,
+        name: &str,
+        value: Value<'_>,
+    ) -> Option<Arc<Series>> {
+        if let Some(known_series) = self.built_in_series.get(position) {
+            return known_series.clone();
+        }
+
+        let object = self.object.as_ref()?;
+        let series = self.page.exporter.series(object, name, value);
+        self.built_in_series.push(series.clone());
+        series
+    }
+
+    /// Applies the rules of an operator's file, which see the complete name of the MBean as Kafka
+    /// registers it.
+    fn apply_file_rules<'v>(
+        &mut self,
+        labels: &[&str],
+        attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
+    ) {
+        let Some(mut object) = self.object.clone() else {
+            return;
+        };
+        let help = self.family.help;
+
+        let keys = self.family.labels;
+        for (key, value) in keys.iter().zip(labels) {
+            object.add_tag(key, value);
+        }
+        // A label of the form `key=value` is constant, so the caller passes no value for it.
+        for (key, constant) in keys.iter().filter_map(|key| key.split_once('=')) {
+            object.add_tag(key, constant);
+        }
+
+        for (name, value) in attributes {
+            if let Some(series) = self.page.exporter.series(&object, name, value)
+                && let Some(value) = series.value(value)
+            {
+                let sample = Sample::FromFile {
+                    series: series.clone(),
+                    value,
+                };
+                self.page
+                    .add(&series.name, series.metric_type, help, sample);
+            }
+        }
+    }
+
+    /// Formats these values with the label names of the family.
+    fn label_text(&self, labels: &[&str]) -> String {
+        let names = self.label_names.iter().map(String::as_str);
+        format_labels(names.zip(labels.iter().copied()))
     }
 }
 
@@ -254,6 +464,15 @@ impl Metric {
     }
 }
 
+/// Returns the name of the summary to which a sample belongs. `NAME_count` and `NAME_sum` belong to
+/// the summary `NAME`, and have no `# TYPE` line of their own.
+fn summary_name(sample_name: &str) -> &str {
+    match sample_name.rsplit_once('_') {
+        Some((stem, "count" | "sum")) => stem,
+        _ => sample_name,
+    }
+}
+
 /// Appends one line. `labels` has two formatted lists, of which each can be empty.
 fn write_sample(text: &mut String, name: &str, labels: [&str; 2], value: f64) {
     // Writing to a string cannot fail.
@@ -262,203 +481,4 @@ fn write_sample(text: &mut String, name: &str, labels: [&str; 2], value: f64) {
         [labels, ""] | ["", labels] => writeln!(text, "{name}{{{labels}}} {value}"),
         [first, second] => writeln!(text, "{name}{{{first},{second}}} {value}"),
     };
-}
-
-impl Samples<'_, '_> {
-    /// Writes the value of a gauge, or the count of a meter.
-    ///
-    /// `labels` has the label values in the order of `Family::labels`. Trailing values can be
-    /// omitted, as for the total over all topics.
-    pub fn with(&mut self, labels: &[&str], value: impl AsPrimitive<f64>) {
-        let value = value.as_();
-        if self.object.is_none() {
-            self.without_mbean(labels, value);
-            return;
-        }
-
-        match self.family.kind {
-            Kind::Meter => self.meter(labels, value, 1.0),
-            Kind::TimeMeter => self.meter(labels, value, NANOS_PER_SECOND),
-            Kind::Total => self.total(labels, value),
-            _ => self.numbers(labels, [(self.attribute, value)]),
-        }
-    }
-
-    /// Writes the count of a meter, and its rates in multiples of `unit` per second.
-    fn meter(&mut self, labels: &[&str], count: f64, unit: f64) {
-        let rates = self
-            .page
-            .rates
-            .update(self.family.name, labels, count / unit);
-
-        let attributes = [("Count", count)]
-            .into_iter()
-            .chain(RATES.into_iter().zip(rates));
-        self.numbers(labels, attributes);
-    }
-
-    /// Writes the two attributes of the kind [`Kind::Total`].
-    fn total(&mut self, labels: &[&str], total: f64) {
-        let [_, one_minute_rate, ..] = self.page.rates.update(self.family.name, labels, total);
-
-        let total_name = format!("{}-total", self.attribute);
-        let rate_name = format!("{}-rate", self.attribute);
-        self.numbers(
-            labels,
-            [(&*total_name, total), (&*rate_name, one_minute_rate)],
-        );
-    }
-
-    /// Writes a histogram in multiples of `unit`. Its quantiles are those of [`PERCENTILES`].
-    pub fn histogram(&mut self, labels: &[&str], values: &Distribution, unit: f64) {
-        let percentiles = PERCENTILES
-            .iter()
-            .zip(&values.quantiles)
-            .map(|((_, name), value)| (*name, *value));
-        let statistics = [
-            ("Min", values.min),
-            ("Max", values.max),
-            ("Mean", values.mean),
-            ("StdDev", values.standard_deviation),
-        ];
-
-        // Kafka's MBean has no sum, so only the built-in rules get one.
-        let sum = if self.page.has_rule_file() {
-            None
-        } else {
-            Some(("Sum", values.sum))
-        };
-
-        let scaled = percentiles
-            .chain(statistics)
-            .chain(sum)
-            .map(|(name, value)| (name, value / unit));
-        let attributes = [("Count", values.count as f64)].into_iter().chain(scaled);
-        self.numbers(labels, attributes);
-    }
-
-    /// Writes a sample under the name of its family, without applying any rule.
-    fn without_mbean(&mut self, labels: &[&str], value: f64) {
-        let Family {
-            name, kind, help, ..
-        } = *self.family;
-        // Families named `kafka_*` without an MBean imitate kafka-exporter. A setup with its own
-        // rule file already gets them from kafka-exporter itself, so its sums would count them
-        // twice.
-        if self.page.has_rule_file() && name.starts_with("kafka_") {
-            return;
-        }
-
-        let metric_type = if kind == Kind::Counter {
-            Type::Counter
-        } else {
-            Type::Gauge
-        };
-        let labels = self.format(labels);
-        let sample = Sample::Unique {
-            labels: [&labels, ""],
-            value,
-        };
-        self.page.add(name, metric_type, help, sample);
-    }
-
-    fn numbers<'v>(
-        &mut self,
-        labels: &[&str],
-        attributes: impl IntoIterator<Item = (&'v str, f64)>,
-    ) {
-        let attributes = attributes
-            .into_iter()
-            .map(|(name, value)| (name, Value::Number(value)));
-        self.attributes(labels, attributes);
-    }
-
-    /// Writes the attributes of one MBean under the names that the rules give them.
-    fn attributes<'v>(
-        &mut self,
-        labels: &[&str],
-        attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
-    ) {
-        if self.page.has_rule_file() {
-            self.apply_file_rules(labels, attributes);
-        } else {
-            self.apply_built_in_rules(labels, attributes);
-        }
-    }
-
-    /// Applies rules that see the MBean without its tags. They run only for the first sample of the
-    /// family.
-    fn apply_built_in_rules<'v>(
-        &mut self,
-        labels: &[&str],
-        attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
-    ) {
-        let Some(object) = &self.object else {
-            return;
-        };
-        let help = self.family.help;
-        let labels = self.format(labels);
-
-        for (index, (name, value)) in attributes.into_iter().enumerate() {
-            // All samples have the same attributes in the same order, so the list only lacks this
-            // position during the first one.
-            let is_first_sample = index == self.built_in_series.len();
-            if is_first_sample {
-                let series = self.page.exporter.series(object, name, value);
-                self.built_in_series.push(series);
-            }
-
-            if let Some(Some(series)) = self.built_in_series.get(index)
-                && let Some(value) = series.value(value)
-            {
-                let sample = Sample::Unique {
-                    labels: [&labels, &series.labels],
-                    value,
-                };
-                self.page
-                    .add(&series.name, series.metric_type, help, sample);
-            }
-        }
-    }
-
-    /// Applies the rules of an operator's file, which see the complete name of the MBean as Kafka
-    /// registers it.
-    fn apply_file_rules<'v>(
-        &mut self,
-        labels: &[&str],
-        attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
-    ) {
-        let Some(mut object) = self.object.clone() else {
-            return;
-        };
-        let help = self.family.help;
-
-        let keys = self.family.labels;
-        for (key, value) in keys.iter().zip(labels) {
-            object.add_tag(key, value);
-        }
-        // A label of the form `key=value` is constant, so the caller passes no value for it.
-        for (key, constant) in keys.iter().filter_map(|key| key.split_once('=')) {
-            object.add_tag(key, constant);
-        }
-
-        for (name, value) in attributes {
-            if let Some(series) = self.page.exporter.series(&object, name, value)
-                && let Some(value) = series.value(value)
-            {
-                let sample = Sample::FromFile {
-                    series: series.clone(),
-                    value,
-                };
-                self.page
-                    .add(&series.name, series.metric_type, help, sample);
-            }
-        }
-    }
-
-    /// Formats these values with the label names of the family.
-    fn format(&self, labels: &[&str]) -> String {
-        let names = self.label_names.iter().map(String::as_str);
-        format_labels(names.zip(labels.iter().copied()))
-    }
 }

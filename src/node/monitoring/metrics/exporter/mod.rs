@@ -84,10 +84,11 @@ pub struct Series {
 impl Series {
     /// Returns the value of the sample, or `None` for a string that the rule does not replace.
     pub fn value(&self, attribute_value: Value<'_>) -> Option<f64> {
-        match (self.value, attribute_value) {
-            (Some(number), _) | (None, Value::Number(number)) => Some(number * self.value_factor),
-            (None, Value::Text(_)) => None,
-        }
+        let number = match attribute_value {
+            Value::Number(number) => self.value.unwrap_or(number),
+            Value::Text(_) => self.value?,
+        };
+        Some(number * self.value_factor)
     }
 }
 
@@ -107,6 +108,16 @@ struct Cached {
     preceding_rules: usize,
     /// Whether the current scrape has used the result.
     is_used: bool,
+}
+
+impl Cached {
+    /// Returns `source` as a key of the cache. It shares the memory of the series, if there is one.
+    fn cache_key(&self, source: &str) -> Arc<str> {
+        match &self.series {
+            Some(series) => series.source.clone(),
+            None => source.into(),
+        }
+    }
 }
 
 /// An attribute of an MBean, to which rules are applied.
@@ -180,16 +191,16 @@ impl Exporter {
 
         // The result for a string attribute is computed anew each time, because a rule can copy the
         // string into a name or a label, and the string can change.
-        let cached = match (self.cache.get_mut(source), value) {
-            (Some(cached), Value::Number(_)) => cached,
-            _ => {
-                let cached = attribute.cacheable_result(config, dialect);
-                // The key shares its memory with the series.
-                let key = match &cached.series {
-                    Some(series) => series.source.clone(),
-                    None => source.into(),
-                };
-                self.cache.entry(key).insert_entry(cached).into_mut()
+        let reusable = match value {
+            Value::Number(_) => self.cache.get_mut(source),
+            Value::Text(_) => None,
+        };
+        let cached = match reusable {
+            Some(cached) => cached,
+            None => {
+                let result = attribute.cacheable_result(config, dialect);
+                let key = result.cache_key(source);
+                self.cache.entry(key).insert_entry(result).into_mut()
             }
         };
         cached.is_used = true;
@@ -213,11 +224,10 @@ impl Exporter {
 
     /// Removes the results that the ending scrape has not used, such as those of deleted topics.
     pub fn evict_unused(&mut self) {
-        self.cache.retain(|_, cached| {
-            let was_used = cached.is_used;
+        self.cache.retain(|_, cached| cached.is_used);
+        for cached in self.cache.values_mut() {
             cached.is_used = false;
-            was_used
-        });
+        }
     }
 }
 
@@ -250,15 +260,15 @@ impl Attribute<'_> {
 
     /// Returns the text that the pattern of the rule is matched against.
     fn text(self, rule: &Rule) -> String {
-        let value = match (self.value, self.name) {
+        // These attributes are usually integers in Kafka. Java prints an integer without a decimal
+        // point, and a double always with one.
+        let is_integer = matches!(self.name, "Count" | "Value");
+        let value = match self.value {
             // The exporter shows this placeholder to rules with `cache: true`.
             _ if rule.hides_value => "<cache>",
-            (Value::Text(text), _) => text,
-            // These attributes are usually integers in Kafka, which Java prints without a decimal
-            // point.
-            (Value::Number(number), "Count" | "Value") => &number.to_string(),
-            // Java prints a double with a decimal point.
-            (Value::Number(number), _) => &format!("{number:?}"),
+            Value::Text(text) => text,
+            Value::Number(number) if is_integer => &number.to_string(),
+            Value::Number(number) => &format!("{number:?}"),
         };
 
         if rule.is_snake_case {
@@ -286,10 +296,15 @@ impl Attribute<'_> {
     /// is not a number.
     fn apply(self, rule: &Rule, config: &Config, dialect: Dialect) -> Option<Arc<Series>> {
         let text = self.text(rule);
-        let captures = rule.pattern.find_all(&text, 1).ok()?.pop()?;
+        let mut matches = rule.pattern.find_all(&text, 1).ok()?;
+        let captures = matches.pop()?;
 
         let value = match &rule.value {
-            Some(template) => Some(template.expand(&text, &captures).trim().parse().ok()?),
+            Some(template) => {
+                let value_text = template.expand(&text, &captures);
+                let number: f64 = value_text.trim().parse().ok()?;
+                Some(number)
+            }
             None => None,
         };
         let (name, labels) = match &rule.name {
