@@ -99,14 +99,19 @@ static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
         r"(?i)jdbc:oracle:\w+:[^\s/@]+/(\S+)@",
         // `Authorization: Bearer TOKEN`
         r#"(?i)authorization\W{1,5}(?:basic|bearer) ([^\s"',]+)"#,
-        // Options in JAAS text, query strings, connection strings and JSON: a name that suggests a
-        // secret, then `=` or `":`, then a value in quotes, in braces or bare. The last alternative
-        // is `user_NAME="PASSWORD"` of the PLAIN login module.
+        // Options in JAAS text, query strings, connection strings and JSON.
         r#"(?ix)
+            # A name that suggests a secret,
             (?: pass(?:word|wd|phrase) | pwd | secret | token
                 | (?:access|account|api|private|secret)[._-]?key | [?&]sig )
+            # then an equals sign, or the closing quote and the colon of a JSON name,
             (?: \s*= | "\s*: ) \s*
-            (?: "((?:[^"\\]|\\.)*)" | '([^']*)' | \{([^}]*)\} | ([^\s&;]+) )
+            # then the value.
+            (?: "((?:[^"\\]|\\.)*)"  # in double quotes, with escape sequences
+              | '([^']*)'            # in single quotes
+              | \{([^}]*)\}          # in braces
+              | ([^\s&;]+) )         # bare
+            # Or the password of a user of the PLAIN login module.
             | user_\w+ = "([^"]*)"
         "#,
     ]
@@ -119,8 +124,12 @@ static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
 /// match the text after a schema subject, as in `orders-key: not found`.
 static HEADER: LazyLock<Regex> = LazyLock::new(|| {
     regex(concat!(
+        // The end of the name of the header.
         r"(?i)(?:\w-(?:auth|key|password|secret|signature|token)|\bapi_?key)",
-        r#"["']?[ \t]*:[ \t]*["']?([^\s"',|]+)"#,
+        // The colon. The name and the value may be in quotes.
+        r#"["']?[ \t]*:[ \t]*["']?"#,
+        // The value, up to a quote or to the separator before the next header.
+        r#"([^\s"',|]+)"#,
     ))
 });
 
@@ -197,7 +206,7 @@ impl Secrets {
 
         for captures in HEADER.captures_iter(&blanked) {
             if let Some(secret) = captures.get(1)
-                && !is_blank(secret.as_str())
+                && !has_only_references(secret.as_str())
             {
                 self.add_value(value.get(secret.range()).unwrap_or_default());
             }
@@ -223,7 +232,8 @@ impl Secrets {
         let json = Value::from(value).to_string();
         // The JSON string without its enclosing quotes.
         let escaped = json.get(1..json.len() - 1).unwrap_or_default();
-        let unescaped = value.replace("\\\"", "\"").replace("\\\\", "\\");
+        // A value that was found inside quotes, as in JAAS text, still has its escape sequences.
+        let unescaped = value.replace(r#"\""#, "\"").replace(r"\\", r"\");
         let forms = [
             value,
             &percent_decoded,
@@ -330,8 +340,8 @@ impl Secrets {
 
 /// Marks a range of a text as secret, unless it contains only references and separators.
 fn mark_secret(is_secret: &mut [bool], blanked: &str, range: Range<usize>) {
-    let has_only_references = blanked.get(range.clone()).is_some_and(is_blank);
-    if !has_only_references {
+    let is_public = blanked.get(range.clone()).is_some_and(has_only_references);
+    if !is_public {
         is_secret[range].fill(true);
     }
 }
@@ -406,13 +416,15 @@ fn has_secret_name(key: &str) -> bool {
 /// providers supply the whole value, or all passwords of a JAAS text.
 fn has_literal_secret(value: &str) -> bool {
     let blanked = blank_references(value);
-    // A JAAS text also has a class and options that are not secret, so it is never blank. If it
-    // uses references, it is secret only if a literal password remains.
-    if value.contains("LoginModule") && REFERENCE.is_match(value) {
-        embedded(&blanked).next().is_some()
-    } else {
-        !is_blank(&blanked)
+
+    // Besides its references, a JAAS text has a class and options that are not secret. It is secret
+    // only if it also has a literal password.
+    let is_jaas_with_references = value.contains("LoginModule") && REFERENCE.is_match(value);
+    if is_jaas_with_references {
+        return embedded(&blanked).next().is_some();
     }
+
+    !has_only_references(&blanked)
 }
 
 /// Overwrites references with NUL bytes, so that their colons do not look like those of a URL.
@@ -423,7 +435,7 @@ fn blank_references(text: &str) -> String {
 }
 
 /// Returns whether a result of [`blank_references`] contains only references and separators.
-fn is_blank(blanked: &str) -> bool {
+fn has_only_references(blanked: &str) -> bool {
     blanked
         .chars()
         .all(|c| c == '\0' || c == ':' || c.is_whitespace())
@@ -437,39 +449,42 @@ fn embedded(blanked: &str) -> impl Iterator<Item = Range<usize>> {
         // Group 0 is the whole match. Of the others, only the one in the matching alternative is
         // set.
         .filter_map(|captures| captures.iter().skip(1).flatten().next())
-        .filter(|secret| !is_blank(secret.as_str()))
+        .filter(|secret| !has_only_references(secret.as_str()))
         .map(|secret| secret.range())
 }
 
 /// Returns the segments of URL paths that look like tokens. The URL of a webhook is a credential,
 /// so its whole path is secret.
 fn secrets_in_paths<'a>(key: &str, blanked: &'a str) -> Vec<&'a str> {
-    let is_token = |segment: &&str| {
-        segment.len() >= PATH_TOKEN_BYTES_MIN && segment.contains(|c: char| c.is_ascii_digit())
-    };
-
     let mut secrets = Vec::new();
     for captures in URL.captures_iter(blanked) {
         let (url, [path]) = captures.extract();
-        // A NUL byte is part of a reference.
-        secrets.extend(path.split(['/', '\0']).filter(is_token));
 
-        let is_webhook = [key, url]
-            .iter()
-            .any(|text| text.to_lowercase().contains("hook"));
-        if is_webhook && !path.contains('\0') {
-            // A short path may be an ordinary word, so it is masked only as a part of its URL.
-            let is_short = path.len() < PATH_TOKEN_BYTES_MIN;
-            let secret = if is_short {
-                url
-            } else {
-                path.trim_start_matches('/')
-            };
-            secrets.push(secret);
+        // A reference, which is blanked with NUL bytes, also ends a segment.
+        let segments = path.split(['/', '\0']);
+        secrets.extend(segments.filter(|segment| looks_like_token(segment)));
+
+        let is_webhook = key.to_lowercase().contains("hook") || url.to_lowercase().contains("hook");
+        let has_reference = path.contains('\0');
+        if is_webhook && !has_reference {
+            secrets.push(webhook_secret(url, path));
         }
     }
-
     secrets
+}
+
+fn looks_like_token(segment: &str) -> bool {
+    segment.len() >= PATH_TOKEN_BYTES_MIN && segment.contains(|c: char| c.is_ascii_digit())
+}
+
+/// Returns the text to mask for a webhook. A short path may be an ordinary word, so it is masked
+/// only as a part of its URL.
+fn webhook_secret<'a>(url: &'a str, path: &'a str) -> &'a str {
+    if path.len() < PATH_TOKEN_BYTES_MIN {
+        url
+    } else {
+        path.trim_start_matches('/')
+    }
 }
 
 fn is_whole_word(text: &str, range: &Range<usize>) -> bool {

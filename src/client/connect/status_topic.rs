@@ -113,15 +113,18 @@ impl StatusTopic {
             return Err(StatusRecordError::TooLarge);
         }
 
-        let raw = RawValue::parse(&parsed_key.subject, value)?;
-        if let Some(raw) = &raw
-            && let Some(previous) = previous
-            && raw.is_stale(previous)
+        let report = match parsed_key.subject {
+            // The value of a topic only repeats its key.
+            Subject::Topic(_) => None,
+            Subject::Connector | Subject::Task(_) => Some(Report::parse(value)?),
+        };
+        if let Some(report) = &report
+            && let Some(previous_report) = previous.and_then(|entry| entry.report.as_ref())
+            && report.is_stale(previous_report)
         {
             return Ok(());
         }
 
-        let report = raw.map(RawValue::into_report);
         self.entries
             .insert(parsed_key, Entry { report, size_bytes });
         self.size_bytes = other_bytes + size_bytes;
@@ -133,77 +136,71 @@ impl StatusTopic {
         let mut connectors: Vec<RecordedConnector> = Vec::new();
         for (key, entry) in self.entries {
             // Tasks and topics follow their connector, unless that has been deleted.
-            let name = key.connector;
-            let current = connectors
-                .last_mut()
-                .filter(|connector| connector.name == name);
-
-            let instance = entry.report.map(|report| report.instance);
-            match (key.subject, instance, current) {
-                (Subject::Connector, Some(instance), _) => connectors.push(RecordedConnector {
-                    name,
-                    status: Status::new(instance),
-                    topics: Vec::new(),
-                }),
-                (Subject::Task(id), Some(task), Some(connector)) => {
-                    connector.status.add_task(id, task)
+            if key.subject == Subject::Connector {
+                if let Some(report) = entry.report {
+                    connectors.push(RecordedConnector {
+                        name: key.connector,
+                        status: Status::new(report.instance),
+                        topics: Vec::new(),
+                    });
                 }
-                (Subject::Topic(topic), _, Some(connector)) => connector.topics.push(topic),
-                _ => {}
+            } else if let Some(connector) = connectors.last_mut()
+                && connector.name == key.connector
+            {
+                connector.add_task_or_topic(key.subject, entry);
             }
         }
         connectors
     }
 }
 
-impl RawValue {
-    /// Returns `None` for a topic, whose value only repeats its key.
-    fn parse(subject: &Subject, value: &[u8]) -> Result<Option<Self>, StatusRecordError> {
-        if let Subject::Topic(_) = subject {
-            return Ok(None);
+impl RecordedConnector {
+    fn add_task_or_topic(&mut self, subject: Subject, entry: Entry) {
+        if let Subject::Topic(topic) = subject {
+            self.topics.push(topic);
+        } else if let Subject::Task(id) = subject
+            && let Some(report) = entry.report
+        {
+            self.status.add_task(id, report.instance);
         }
+    }
+}
 
-        let raw: Self =
+impl Report {
+    /// Parses the value of a record, and removes the messages from its stack trace.
+    fn parse(value: &[u8]) -> Result<Self, StatusRecordError> {
+        let raw: RawValue =
             serde_json::from_slice(value).map_err(|_| StatusRecordError::InvalidValue)?;
-        Ok(Some(raw))
-    }
 
-    /// Returns whether this record must not replace the previous record of its key.
-    ///
-    /// 1. A rebalance moves a task from worker A to worker B.
-    /// 2. B starts the task, and writes `RUNNING`.
-    /// 3. A finishes stopping the task, and writes `UNASSIGNED`.
-    ///
-    /// Applying the last record would show a running task as unassigned. The generation counts the
-    /// rebalances, so an `UNASSIGNED` with a higher generation is current.
-    fn is_stale(&self, previous: &Entry) -> bool {
-        let Some(Report {
-            instance,
-            generation,
-        }) = &previous.report
-        else {
-            return false;
-        };
-
-        let runs_elsewhere = instance.state == State::Running && instance.worker != self.worker_id;
-        self.state == State::Unassigned && self.generation <= *generation && runs_elsewhere
-    }
-
-    fn into_report(self) -> Report {
-        let mut causes = causes(&self.trace.unwrap_or_default());
+        let mut causes = causes(&raw.trace.unwrap_or_default());
         for cause in &mut causes {
             cause.remove_messages();
         }
 
         let instance = InstanceStatus {
-            state: self.state,
-            worker: self.worker_id,
+            state: raw.state,
+            worker: raw.worker_id,
             causes,
         };
-        Report {
+        Ok(Self {
             instance,
-            generation: self.generation,
-        }
+            generation: raw.generation,
+        })
+    }
+
+    /// Returns whether this is a late `UNASSIGNED` of a former worker, which must not replace the
+    /// `RUNNING` of the current worker. For example:
+    ///
+    /// 1. A rebalance moves a task from worker A to worker B.
+    /// 2. B starts the task, and writes `RUNNING`.
+    /// 3. A finishes stopping the task, and writes `UNASSIGNED`.
+    ///
+    /// An `UNASSIGNED` with a higher generation is from a later rebalance, so it is not stale.
+    fn is_stale(&self, previous: &Self) -> bool {
+        let is_unassigned = self.instance.state == State::Unassigned;
+        let runs_elsewhere = previous.instance.state == State::Running
+            && previous.instance.worker != self.instance.worker;
+        is_unassigned && runs_elsewhere && self.generation <= previous.generation
     }
 }
 

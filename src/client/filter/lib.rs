@@ -41,16 +41,27 @@ pub type DecodeHeader = fn(&[u8]) -> Option<String>;
 /// Patterns of input that is meant as an expression, even if it is not a valid one.
 static EXPRESSION_SIGNS: LazyLock<RegexSet> = LazyLock::new(|| {
     let signs = [
+        // Most patterns begin with `^[\s(!]*`, which skips spaces, parentheses and negations.
+        //
         // A variable with a field or an operator: `value.id = 17`
         concat!(
             r"^[\s(!]*(?i:key|value|headers?|partition|offset|timestamp)",
-            r"(\.\w|\.$|\[|\s*([=<>]|!=)|\s+in\s*[\[(])",
+            r"(\.\w|\.$|\[",    // a field or an index,
+            r"|\s*([=<>]|!=)",  // or a comparison,
+            r"|\s+in\s*[\[(])", // or `in` with a list
         ),
         // A function: `has(value.id`
-        r#"^[\s(!]*(has|size|int)\(|^[^"{][^\s]*\.(?i:contains|startsWith|endsWith|matches)\("#,
+        r"^[\s(!]*(has|size|int)\(",
+        // A method outside of quotes and JSON: `name.contains(`
+        r#"^[^"{][^\s]*\.(?i:contains|startsWith|endsWith|matches)\("#,
         // A comparison with a misspelled name: `ofset > 5`. Base64 text can end with `==`, so an
         // operand must follow.
-        r#"^[\s(!]*[\w.]+(\[[^\]]*\][\w.]*)*(\s*[=!<>]=\s*[\w"'-]|\s+[=<>]\s+[\d"'-]|\s+in\s+\[)"#,
+        concat!(
+            r"^[\s(!]*[\w.]+(\[[^\]]*\][\w.]*)*", // a name with fields and indexes, and then
+            r#"(\s*[=!<>]=\s*[\w"'-]"#,           // `==`, `!=`, `<=` or `>=` and an operand,
+            r#"|\s+[=<>]\s+[\d"'-]"#,             // or `=`, `<` or `>` in spaces and a literal,
+            r"|\s+in\s+\[)",                      // or `in` with a list
+        ),
         // A membership test: `"source" in header`
         r#"^[\s(!]*("[^"]*"|'[^']*')\s+in\s+\w"#,
         // A logical operator outside of quotes and JSON: `paid && shipped`
@@ -163,7 +174,7 @@ impl Filter {
             return Ok(Self::All);
         }
 
-        match parse_test(input) {
+        match parse_explicit_condition(input) {
             Ok(expression) => Ok(Self::Expression(expression)),
             Err(error) if EXPRESSION_SIGNS.is_match(text.as_bytes()) => {
                 let message = format!(
@@ -208,7 +219,7 @@ impl Filter {
 }
 
 /// Parses an expression that has an operator or a function which tests something.
-fn parse_test(input: &str) -> Result<Expression, FilterError> {
+fn parse_explicit_condition(input: &str) -> Result<Expression, FilterError> {
     let expression = parser::parse(input)?;
 
     // `key.pem` is a valid test of a boolean field, but is more likely text or an incomplete

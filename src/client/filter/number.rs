@@ -39,30 +39,13 @@ impl<'a> Decimal<'a> {
             Some(unsigned) => (-1, unsigned),
             None => (1, text),
         };
-        let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+        let (mantissa, exponent_text) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let significant = mantissa.trim_matches(['0', '.']);
-
-        // The syntax is valid, so parsing fails only if the exponent exceeds 64 bits.
-        let exponent = match exponent.parse() {
-            Ok(exponent) => exponent,
-            Err(_) if exponent.starts_with('-') => i64::MIN,
-            Err(_) => i64::MAX,
-        };
-
-        // Move the decimal point in front of the first significant digit: by 2 places for `12.3`,
-        // and by -1 for `0.05`. In the second case, the point itself is among the skipped
-        // characters.
-        let point_at = mantissa.find('.').unwrap_or(mantissa.len());
-        let first_digit_at = mantissa.len() - mantissa.trim_start_matches(['0', '.']).len();
-        let mut shift = point_at as i64 - first_digit_at as i64;
-        if first_digit_at > point_at {
-            shift += 1;
-        }
 
         Self {
             sign: if significant.is_empty() { 0 } else { sign },
             significant,
-            exponent: exponent.saturating_add(shift),
+            exponent: parse_exponent(exponent_text).saturating_add(mantissa_exponent(mantissa)),
         }
     }
 
@@ -75,4 +58,28 @@ impl<'a> Decimal<'a> {
     fn digits(&self) -> impl Iterator<Item = u8> {
         self.significant.bytes().filter(u8::is_ascii_digit)
     }
+}
+
+/// Parses the valid exponent after the `e` of a number. It saturates if it exceeds 64 bits.
+fn parse_exponent(text: &str) -> i64 {
+    match text.parse() {
+        Ok(exponent) => exponent,
+        Err(_) if text.starts_with('-') => i64::MIN,
+        Err(_) => i64::MAX,
+    }
+}
+
+/// Returns the exponent with which a mantissa has the form `0.DIGITS * 10^exponent`.
+fn mantissa_exponent(mantissa: &str) -> i64 {
+    let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+
+    // `12.3` is `0.123 * 10^2`.
+    let integer_digits = integer.trim_start_matches('0').len();
+    if integer_digits > 0 {
+        return integer_digits as i64;
+    }
+
+    // `0.05` is `0.5 * 10^-1`.
+    let leading_zeros = fraction.len() - fraction.trim_start_matches('0').len();
+    -(leading_zeros as i64)
 }

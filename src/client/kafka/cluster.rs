@@ -258,25 +258,20 @@ impl Client {
 
     /// Returns the connections to all bootstrap servers and known nodes. The node that answered
     /// last comes first, because the others may be down, and each would delay a request until the
-    /// connection times out.
-    ///
-    /// This is not part of the generic [`Self::any`], so that the sort is compiled once and not for
-    /// each request type.
+    /// connection times out. A pinned client only has the connection to its broker.
     fn all_peers(&self) -> Vec<Arc<Peer>> {
         if let Some((_, peer)) = self.pinned_peer() {
             return vec![peer];
         }
 
         let cluster = self.cluster();
-        let nodes = cluster.nodes.values().map(|node| self.peer(node));
-        // Bootstrap servers get negative ids, which cannot collide with broker ids.
-        let bootstrap = self
-            .settings
-            .bootstrap
-            .iter()
-            .enumerate()
-            .map(|(index, address)| self.peers.at(-1 - index as i32, address.clone()));
-        let mut peers: Vec<Arc<Peer>> = bootstrap.chain(nodes).collect();
+        let mut peers = Vec::new();
+        for (index, address) in self.settings.bootstrap.iter().enumerate() {
+            // Bootstrap servers get negative ids, which cannot collide with broker ids.
+            let id = -1 - index as i32;
+            peers.push(self.peers.at(id, address.clone()));
+        }
+        peers.extend(cluster.nodes.values().map(|node| self.peer(node)));
 
         if let Some(responsive) = &*self.responsive.lock() {
             // `false` sorts first, and the stable sort keeps the order of the other peers.
@@ -286,8 +281,10 @@ impl Client {
     }
 
     /// Returns the id of the pinned broker and the connection to it, if the client is pinned.
+    /// [`Self::any`] and [`Self::controller`] share this connection.
     fn pinned_peer(&self) -> Option<(i32, Arc<Peer>)> {
         let id = self.settings.pinned_broker?;
+        // The pinned broker is the only bootstrap server.
         let address = self.settings.bootstrap.first()?;
         Some((id, self.controller_peers.at(id, address.clone())))
     }
@@ -307,8 +304,11 @@ impl Client {
             }
         }
 
-        // `last_error` is only `None` if the client knows no address at all.
-        Err(last_error.map_or(ClientError::NoController, ClientError::from))
+        match last_error {
+            Some(error) => Err(error.into()),
+            // The client knows no address at all. That case has no error variant of its own.
+            None => Err(ClientError::NoController),
+        }
     }
 
     /// Sends a request to one broker.
@@ -399,11 +399,7 @@ impl Client {
         // A Metadata request, which the broker answers itself, distinguishes the two cases.
         let is_forwarded = self.settings.endpoints == Endpoints::Brokers;
         let is_timeout = matches!(error, PeerError::TimedOut { .. });
-        let is_broker_running = if is_forwarded && is_timeout {
-            self.probe(id).await.is_ok()
-        } else {
-            false
-        };
+        let is_broker_running = is_forwarded && is_timeout && self.probe(id).await.is_ok();
 
         let _ = self.refresh().await;
 
@@ -518,14 +514,15 @@ impl Client {
         &self,
         with_fenced: bool,
     ) -> Result<DescribeClusterResponse, ClientError> {
-        let mut request = DescribeClusterRequest::default();
-        let mut version_min = 0;
-        if self.settings.endpoints == Endpoints::Controllers {
-            request.endpoint_type = CONTROLLER_ENDPOINT;
-            version_min = ENDPOINT_TYPE_SINCE;
-        }
-
-        let request = AtLeast {
+        let default = DescribeClusterRequest::default();
+        let (request, version_min) = match self.settings.endpoints {
+            Endpoints::Brokers => (default, 0),
+            Endpoints::Controllers => (
+                default.with_endpoint_type(CONTROLLER_ENDPOINT),
+                ENDPOINT_TYPE_SINCE,
+            ),
+        };
+        let versioned_request = AtLeast {
             version: version_min,
             request: DescribeCluster {
                 request,
@@ -533,7 +530,7 @@ impl Client {
             },
         };
 
-        let response = self.any(&request).await?;
+        let response = self.any(&versioned_request).await?;
         check(response.error_code, response.error_message.as_ref())?;
         Ok(response)
     }

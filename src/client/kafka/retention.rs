@@ -34,22 +34,21 @@ pub fn describe_loss(
         .iter()
         .find(|(retention_key, _)| *retention_key == name)?;
 
-    // If the resource does not set the config, a reset changes nothing.
-    let is_inherited = config.is_some_and(|config| config.source != own_source);
-    if value.is_none() && is_inherited {
-        return None;
-    }
-
     let new = match value {
-        Some(value) => Some(value.to_owned()),
-        None => value_after_reset(config, own_source, default),
-    };
-    let Some(new) = new else {
-        return Some(format!(
-            "resetting {key} can delete records, because the value that then applies is unknown"
-        ));
+        Some(value) => value.to_owned(),
+        None => match effect_of_reset(config, own_source, default) {
+            ResetEffect::NoChange => return None,
+            ResetEffect::NewValue(value) => value,
+            ResetEffect::Unknown => {
+                return Some(format!(
+                    "resetting {key} can delete records, because the value that then applies is \
+                     unknown"
+                ));
+            }
+        },
     };
 
+    // An unknown old value is represented by an empty string.
     let old = config
         .and_then(|config| config.value.as_deref())
         .unwrap_or_default();
@@ -65,20 +64,35 @@ pub fn describe_loss(
     Some(format!("changing {key}{from} to {new} can delete records"))
 }
 
-/// Returns the value of the next level, or Kafka's `default` if the synonyms list no other level.
-/// Returns `None` if that value is unknown.
-fn value_after_reset(
+/// How a reset affects the value of a config.
+enum ResetEffect {
+    /// The level that is reset does not set the config.
+    NoChange,
+    /// The value of the next level applies, or Kafka's default if no other level has one.
+    NewValue(String),
+    /// The value of the next level cannot be determined.
+    Unknown,
+}
+
+/// Returns the effect of removing the value of the level `own_source`.
+fn effect_of_reset(
     config: Option<&ConfigEntry>,
     own_source: ConfigSource,
     default: &str,
-) -> Option<String> {
+) -> ResetEffect {
+    let Some(config) = config else {
+        return ResetEffect::Unknown;
+    };
+    if config.source != own_source {
+        return ResetEffect::NoChange;
+    }
     // The synonyms of a cluster-wide default do not include the configuration files of the brokers.
     if own_source == ConfigSource::BrokerDefault {
-        return None;
+        return ResetEffect::Unknown;
     }
 
-    let next_level = inherited(config?, own_source);
-    Some(next_level.unwrap_or_else(|| default.to_owned()))
+    let next_value = value_of_next_level(config, own_source);
+    ResetEffect::NewValue(next_value.unwrap_or_else(|| default.to_owned()))
 }
 
 /// Compares two values of a config in [`RETENTION`]. `old` is empty if it is unknown.
@@ -102,7 +116,7 @@ fn keeps_fewer_records(name: &str, old: &str, new: &str) -> bool {
 
 /// Returns the value that applies once `own_source` no longer sets the config, in the unit of the
 /// config.
-fn inherited(config: &ConfigEntry, own_source: ConfigSource) -> Option<String> {
+fn value_of_next_level(config: &ConfigEntry, own_source: ConfigSource) -> Option<String> {
     let synonym = config
         .synonyms
         .iter()

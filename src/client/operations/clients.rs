@@ -10,7 +10,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{self, join_all};
 pub use ottla_activity::{
     Application, Cause, ClientInstance, Hint, HintKind, Metric, Query, Range, Reads, Rebalance,
     Refusal, Report, Series, SeriesName, Telemetry, Writes,
@@ -110,7 +110,7 @@ impl ClusterActivity {
         }
         let with_fenced = true;
         let (responses, registered) =
-            join(join_all(requests), client.describe_nodes(with_fenced)).await;
+            future::join(join_all(requests), client.describe_nodes(with_fenced)).await;
 
         let mut missing = fenced_brokers(&registered?, &brokers);
         let mut reports = Vec::new();
@@ -140,13 +140,17 @@ impl ClusterActivity {
             }
         }
 
-        match denial {
-            Some(error) if reports.is_empty() => Err(OperationError::Client(error)),
-            _ => Ok(Self {
-                missing,
-                ..Self::merge(reports, query.topic.is_some())
-            }),
+        // A denial only fails the query if no other broker has returned data.
+        if let Some(error) = denial
+            && reports.is_empty()
+        {
+            return Err(OperationError::Client(error));
         }
+
+        let is_for_topic = query.topic.is_some();
+        let mut activity = Self::merge(reports, is_for_topic);
+        activity.missing = missing;
+        Ok(activity)
     }
 
     /// Merges the reports, each of which comes with the id of its broker. With `is_for_topic`,
@@ -202,7 +206,9 @@ impl ClusterActivity {
     /// series was not queried, and for latencies and disks, which cannot be added.
     pub fn series(&self, name: &SeriesName) -> Option<Series> {
         let subject = name.metric.subject();
-        if !name.metric.is_counter() && matches!(subject, Subject::Node | Subject::Disk) {
+        let is_of_one_broker = matches!(subject, Subject::Node | Subject::Disk);
+        let can_be_combined = name.metric.is_counter() || !is_of_one_broker;
+        if !can_be_combined {
             return None;
         }
 
@@ -227,6 +233,7 @@ impl ClusterActivity {
                 // two brokers have one because the coordinator has changed.
                 values.flatten().reduce(f64::max)
             } else {
+                // The sum is `None` if any broker has no value for this time.
                 values.sum()
             };
         }

@@ -219,19 +219,21 @@ impl Unchecked {
         result: Result<Option<T>, OperationError>,
         unchecked: &mut Vec<Self>,
     ) -> Result<Option<T>, OperationError> {
-        match result {
-            Ok(Some(result)) => return Ok(Some(result)),
-            Ok(None) => unchecked.push(Self {
-                is_unsupported: true,
-                ..Self::new(broker, "it is not an Ottla broker")
-            }),
+        let failure = match result {
+            Ok(Some(response)) => return Ok(Some(response)),
             Err(OperationError::Client(error))
                 if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) =>
             {
                 return Err(error.into());
             }
-            Err(error) => unchecked.push(Self::new(broker, error)),
-        }
+            Ok(None) => Self {
+                is_unsupported: true,
+                ..Self::new(broker, "it is not an Ottla broker")
+            },
+            Err(error) => Self::new(broker, error),
+        };
+
+        unchecked.push(failure);
         Ok(None)
     }
 }
@@ -400,6 +402,10 @@ async fn accept_loss(client: &Client, broker: i32, offsets: &Offsets) -> Result<
 
 /// Waits until the broker of `row` reports no damage in its range.
 ///
+/// The broker rewrites a segment only when all of its lost ranges are accepted. If it reports
+/// another lost range in the partition, this function accepts that range too, provided that the
+/// user has confirmed it. Otherwise, it fails.
+///
 /// `confirmed` has the losses that the user has confirmed. `sent` has the acceptances that have
 /// been sent so far, and receives those that this function sends.
 async fn wait_until_rewritten(
@@ -422,7 +428,7 @@ async fn wait_until_rewritten(
 
         let has_further_loss = reported
             .iter()
-            .any(|damage| is_further_loss(damage, row, confirmed));
+            .any(|damage| is_unconfirmed_loss(damage, row, confirmed));
         if has_further_loss {
             let range = describe_range(row);
             let why = format!(
@@ -461,33 +467,41 @@ fn describe_range(row: &DamageRow) -> String {
     format!("the range at offset {first_offset} of {topic}-{partition} on broker {broker}")
 }
 
-/// Returns whether `damage` is a lost range in the partition of `row` that no range in `accepted`
-/// covers.
+/// Returns whether `damage` is a loss in the partition of `row` that the user has not confirmed.
 ///
-/// Such a range can appear after the user has confirmed the losses. In a compacted topic, the
-/// repair may find only then that the remaining copies of other records are outdated.
-fn is_further_loss(damage: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
-    let lost = &damage.offsets;
-    let covers = |DamageRow { offsets, .. }: &DamageRow| {
-        overlap(offsets, lost)
-            && offsets.first_offset <= lost.first_offset
-            && lost.last_offset <= offsets.last_offset
-    };
-
-    damage.state == DamageState::Lost
-        && is_same_partition(lost, &row.offsets)
-        && !accepted.iter().any(covers)
+/// Such a range can appear after the confirmation. In a compacted topic, the repair may find only
+/// then that the remaining copies of other records are outdated.
+fn is_unconfirmed_loss(damage: &Damage, row: &DamageRow, confirmed: &[DamageRow]) -> bool {
+    let is_confirmed = confirmed
+        .iter()
+        .any(|loss| covers(&loss.offsets, &damage.offsets));
+    is_loss_in_partition(damage, &row.offsets) && !is_confirmed
 }
 
 /// Returns whether the loss of `damage` has been accepted on another broker, but not on the broker
 /// of `row`. That broker may be unable to copy the replacement, so it must accept the loss too.
-fn needs_own_acceptance(damage: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
-    let accepted_on_broker: Vec<_> = accepted
+fn needs_own_acceptance(damage: &Damage, row: &DamageRow, sent: &[DamageRow]) -> bool {
+    if !is_loss_in_partition(damage, &row.offsets) {
+        return false;
+    }
+
+    let accepting_brokers: Vec<i32> = sent
         .iter()
-        .filter(|other| other.broker == row.broker)
-        .cloned()
+        .filter(|acceptance| covers(&acceptance.offsets, &damage.offsets))
+        .map(|acceptance| acceptance.broker)
         .collect();
-    is_further_loss(damage, row, &accepted_on_broker) && !is_further_loss(damage, row, accepted)
+    !accepting_brokers.is_empty() && !accepting_brokers.contains(&row.broker)
+}
+
+fn is_loss_in_partition(damage: &Damage, range: &Offsets) -> bool {
+    damage.state == DamageState::Lost && is_same_partition(&damage.offsets, range)
+}
+
+/// Returns whether `outer` contains all offsets of `inner`.
+fn covers(outer: &Offsets, inner: &Offsets) -> bool {
+    overlap(outer, inner)
+        && outer.first_offset <= inner.first_offset
+        && inner.last_offset <= outer.last_offset
 }
 
 fn is_same_partition(a: &Offsets, b: &Offsets) -> bool {
@@ -542,8 +556,8 @@ mod tests {
             state: row.state,
         };
 
-        assert!(!is_further_loss(&found(&rows[0]), &rows[0], &rows[..1]));
-        assert!(is_further_loss(&found(&rows[1]), &rows[0], &rows[..1]));
+        assert!(!is_unconfirmed_loss(&found(&rows[0]), &rows[0], &rows[..1]));
+        assert!(is_unconfirmed_loss(&found(&rows[1]), &rows[0], &rows[..1]));
 
         let selection = Selection {
             topics: Vec::new(),

@@ -185,9 +185,10 @@ async fn parse_in_background<T: Send + 'static>(
 /// A key or value in the wire format of Confluent's serializers.
 struct Encoded<'a> {
     id: SchemaId,
-    /// Data after the id. For Protobuf, it begins with the indexes of the message.
-    rest: Input<'a>,
-    /// The whole key or value, if the id is in a header. `rest` is then the rest of the header.
+    /// The bytes that follow the id, in the data or in the header. For Protobuf, they begin with
+    /// the message indexes.
+    after_id: Input<'a>,
+    /// The whole key or value, if the id is in a header.
     separate_payload: Option<&'a [u8]>,
 }
 
@@ -206,15 +207,26 @@ impl<'a> Encoded<'a> {
         let separate_payload = if header.is_some() { Some(data) } else { None };
         Some(Self {
             id,
-            rest,
+            after_id: rest,
             separate_payload,
         })
     }
 
+    /// Returns the key or value without the schema id, if that is in front of it.
+    fn data_without_id(&self) -> &'a [u8] {
+        self.separate_payload.unwrap_or(self.after_id.remaining())
+    }
+
+    /// Returns the message indexes. The schema must be a Protobuf schema.
+    fn message_indexes(&self) -> Result<Vec<i64>, Invalid> {
+        let mut rest = self.after_id;
+        read_message_indexes(&mut rest)
+    }
+
     fn to_json(&self, schema: &Schema) -> Result<Vec<u8>, Invalid> {
-        let mut rest = self.rest;
+        let mut rest = self.after_id;
         let indexes = match schema {
-            Schema::Protobuf(_) => message_indexes(&mut rest)?,
+            Schema::Protobuf(_) => read_message_indexes(&mut rest)?,
             _ => Vec::new(),
         };
         let payload = self.separate_payload.unwrap_or(rest.remaining());
@@ -262,7 +274,7 @@ fn schema_id_header(record: &ConsumedRecord, is_key: bool) -> Option<Bytes> {
 
 /// Reads the message indexes that select a Protobuf message in its schema. An empty list is short
 /// for `[0]`.
-fn message_indexes(input: &mut Input<'_>) -> Result<Vec<i64>, Invalid> {
+fn read_message_indexes(input: &mut Input<'_>) -> Result<Vec<i64>, Invalid> {
     match input.zigzag()? {
         0 => Ok(vec![0]),
         count @ 1..=INDEXES_MAX => (0..count).map(|_| input.zigzag()).collect(),
@@ -337,30 +349,32 @@ impl SchemaDecoder {
             return Ok(Decoding::None);
         };
 
-        // A big-endian integer, a common key type, can also begin with the magic byte 0. No schema
-        // has the id 0, so such data is left undecoded.
-        let may_be_number = mode == Mode::IfEncoded && header.is_none();
-        if may_be_number && encoded.id == SchemaId::Number(0) {
+        // A big-endian integer, a common key type, can also begin with the magic byte 0. Unless the
+        // mode or a header confirms the format, the id is therefore only a guess.
+        let is_guess = mode == Mode::IfEncoded && header.is_none();
+
+        // Small integers read as the id 0, which no schema has.
+        if is_guess && encoded.id == SchemaId::Number(0) {
             return Ok(Decoding::None);
         }
 
-        // A larger integer can look like a real id: the `long` 2^24 is `00 00 00 00 01 00 00 00`,
-        // which reads as the magic byte and the id 1. A key is therefore taken for a number if it
-        // fails to decode, and if the registry does not have its id or it has the size of a `long`.
-        // Such a key stays unchanged, and no failure is reported.
         let lookup = self.load_schema(&encoded.id).await?;
         let is_unknown_id = matches!(lookup, Lookup::Unknown);
-        let has_size_of_long = data.len() == size_of::<i64>();
-        let is_number_key = may_be_number && is_key && (is_unknown_id || has_size_of_long);
-
-        match encoded.decode(lookup) {
+        let reason = match encoded.decode(lookup) {
             Ok(json) => {
                 *part = Some(json.into());
-                Ok(Decoding::Json)
+                return Ok(Decoding::Json);
             }
-            Err(_) if is_number_key => Ok(Decoding::None),
-            Err(reason) => Ok(Decoding::Failed(reason)),
+            Err(reason) => reason,
+        };
+
+        // Larger integers read as real ids: the `long` 2^24 is `00 00 00 00 01 00 00 00`, which is
+        // the magic byte and the id 1. A key that looks like such a number is no failure.
+        let looks_like_number = is_unknown_id || data.len() == size_of::<i64>();
+        if is_guess && is_key && looks_like_number {
+            return Ok(Decoding::None);
         }
+        Ok(Decoding::Failed(reason))
     }
 
     /// Returns a schema from the cache, or else from the registry.

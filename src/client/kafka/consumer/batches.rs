@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use ottla_base::{TopicPartition, Uuid};
@@ -112,13 +113,13 @@ impl FetchedBatches {
                     continue;
                 }
                 BatchKind::Aborted => Some(TransactionOutcome::Aborted),
-                // With `read_committed`, every transaction in the response has ended, so a batch
-                // that is not aborted is committed. For `read_uncommitted`, the outcome is
-                // corrected below.
-                BatchKind::Visible if is_transactional(&header) => {
-                    Some(TransactionOutcome::Committed)
-                }
-                BatchKind::Visible => None,
+                BatchKind::Visible if !is_transactional(&header) => None,
+                BatchKind::Visible => match isolation {
+                    // Every transaction in the response has ended, and this one is not aborted.
+                    Isolation::ReadCommitted => Some(TransactionOutcome::Committed),
+                    // The marker comes later in the response, if at all.
+                    Isolation::ReadUncommitted => Some(TransactionOutcome::Unknown),
+                },
             };
             fetched.batches.push(FetchedBatch {
                 header,
@@ -128,38 +129,49 @@ impl FetchedBatches {
         }
 
         if isolation == Isolation::ReadUncommitted {
-            fetched.read_outcomes_from(&markers);
+            let evidence = OutcomeEvidence {
+                markers,
+                reaches_high_watermark: fetched.next_offset >= fetched.high_watermark,
+                last_stable_offset: fetched.last_stable_offset,
+            };
+            fetched.set_outcomes(&evidence);
         }
         Ok(fetched)
     }
 
     /// Sets the outcomes for `read_uncommitted`, whose responses do not list the aborted
     /// transactions.
-    fn read_outcomes_from(&mut self, markers: &Markers) {
-        let is_at_end = self.next_offset >= self.high_watermark;
-        let last_stable_offset = self.last_stable_offset;
-        let outcome = |batch: &BatchHeader| {
-            // The producer's next marker ends the transaction.
-            let later = (batch.producer_id, batch.base_offset)..=(batch.producer_id, i64::MAX);
-            match markers.range(later).next() {
-                Some((_, EndTxn::Commit)) => TransactionOutcome::Committed,
-                Some((_, EndTxn::Abort)) => TransactionOutcome::Aborted,
-                // Without a marker, the transaction is known to be open in two cases. A response
-                // that reaches the high watermark would contain the marker if there was one. And a
-                // batch at the last stable offset begins the oldest open transaction.
-                None if is_at_end || batch.base_offset == last_stable_offset => {
-                    TransactionOutcome::Open
-                }
-                None => TransactionOutcome::Unknown,
-            }
-        };
-
+    fn set_outcomes(&mut self, evidence: &OutcomeEvidence) {
         for batch in &mut self.batches {
             if let AnyBatch::Current(header) = &batch.header
-                && let Some(transaction) = &mut batch.transaction
+                && batch.transaction.is_some()
             {
-                *transaction = outcome(header);
+                batch.transaction = Some(evidence.outcome_of(header));
             }
+        }
+    }
+}
+
+/// What a `read_uncommitted` response reveals about the outcomes of its transactions.
+struct OutcomeEvidence {
+    markers: Markers,
+    reaches_high_watermark: bool,
+    last_stable_offset: i64,
+}
+
+impl OutcomeEvidence {
+    /// Returns the outcome of a transactional batch.
+    fn outcome_of(&self, batch: &BatchHeader) -> TransactionOutcome {
+        // The producer's next marker ends the transaction.
+        let later = (batch.producer_id, batch.base_offset)..=(batch.producer_id, i64::MAX);
+        match self.markers.range(later).next() {
+            Some((_, EndTxn::Commit)) => TransactionOutcome::Committed,
+            Some((_, EndTxn::Abort)) => TransactionOutcome::Aborted,
+            // The response would contain the marker if there was one.
+            None if self.reaches_high_watermark => TransactionOutcome::Open,
+            // The batch at the last stable offset begins the oldest open transaction.
+            None if batch.base_offset == self.last_stable_offset => TransactionOutcome::Open,
+            None => TransactionOutcome::Unknown,
         }
     }
 }
@@ -195,10 +207,8 @@ impl Client {
 
         // Without this pause, a caller that fetches in a loop would repeat the throttled request at
         // once.
-        if let Ok(throttle_ms @ 1..) = u64::try_from(response.throttle_time_ms)
-            && response.responses.is_empty()
-        {
-            sleep(Duration::from_millis(throttle_ms)).await;
+        if let Some(throttle_time) = throttle_time_if_empty(&response) {
+            sleep(throttle_time).await;
         }
 
         let offsets: BTreeMap<i32, i64> = offsets.iter().copied().collect();
@@ -228,4 +238,12 @@ impl Client {
         }
         Ok(results)
     }
+}
+
+/// Returns the throttle time if the leader has returned no partitions because of a quota.
+fn throttle_time_if_empty(response: &FetchResponse) -> Option<Duration> {
+    if response.throttle_time_ms <= 0 || !response.responses.is_empty() {
+        return None;
+    }
+    Some(Duration::from_millis(response.throttle_time_ms as u64))
 }

@@ -2,7 +2,7 @@
 //! [`GroupConsumer`] does.
 //!
 //! ```text
-//! assign -> find_leaders -> start_fetches: one Fetch request per leader, with all its partitions
+//! assign ->   look_up   ->  start_fetches: one Fetch request per leader, with all its partitions
 //!                               ^                |
 //!                               |                v
 //!                 next() <- current <- ready <- accept
@@ -13,8 +13,8 @@
 //! and the *position* up to which the caller has read. Only the position is committed.
 //!
 //! A *seek* is a start position that is not an offset yet, such as "earliest". A partition is not
-//! fetched until a *search*, or leader lookup, has found its leader and has resolved its seek. An
-//! optional *stop offset* ends the reading of a partition.
+//! fetched until a *lookup* has found its leader and has resolved its seek. An optional *stop
+//! offset* ends the reading of a partition.
 //!
 //! While the caller reads, the next requests are in flight, until `READ_AHEAD_BYTES` are waiting.
 //! The consumer has its own connections, because a broker answers in request order and a long poll
@@ -90,7 +90,7 @@ impl ConsumedRecord {
 }
 
 /// Fetch state of an assigned partition.
-struct Assigned {
+struct PartitionState {
     /// Requested position that has not been resolved to an offset yet.
     seek: Option<Position>,
     /// Next offset to fetch. Earlier records may still be buffered.
@@ -119,7 +119,7 @@ struct Assigned {
     is_unavailable: bool,
 }
 
-impl Assigned {
+impl PartitionState {
     fn new(position: Position, stop: Option<i64>) -> Self {
         let (seek, offset) = match position {
             Position::Offset(offset) => (None, offset),
@@ -143,7 +143,7 @@ impl Assigned {
 
     /// Returns whether the leader or the offset must be looked up before the partition can be
     /// fetched.
-    fn needs_search(&self) -> bool {
+    fn needs_lookup(&self) -> bool {
         self.leader.is_none() || self.seek.is_some()
     }
 
@@ -259,7 +259,7 @@ impl Assigned {
 }
 
 /// Outcome of a Fetch request.
-struct Fetched {
+struct FetchOutcome {
     /// Sequence number of the request.
     request: u64,
     leader: i32,
@@ -271,18 +271,19 @@ pub struct Consumer {
     client: Arc<Client>,
     settings: ConsumerSettings,
     peers: BrokerPeers,
-    partitions: BTreeMap<TopicPartition, Assigned>,
+    partitions: BTreeMap<TopicPartition, PartitionState>,
     /// Topic names by id, because newer Fetch responses contain only the id.
     topic_names: HashMap<Uuid, Arc<str>>,
 
     /// In-flight Fetch requests, at most one for each leader.
-    fetches: JoinSet<Fetched>,
+    fetches: JoinSet<FetchOutcome>,
     /// Leaders that have a request in `fetches`.
     busy_leaders: BTreeSet<i32>,
     /// Sequence number of the last Fetch request.
     last_request: u64,
-    /// Whether `start_fetches` may have work to do, because a response has arrived or a leader
-    /// lookup has finished.
+    /// Whether a response has arrived or a lookup has finished since requests were last sent. Only
+    /// these events allow new requests, so `start_fetches` otherwise skips its scan of the
+    /// partitions.
     is_fetch_due: bool,
 
     /// Fetched records that the caller reads after `current`.
@@ -291,7 +292,7 @@ pub struct Consumer {
     current: Option<FetchedRecords>,
 
     /// Earliest time for the next leader lookup.
-    search_at: Instant,
+    lookup_at: Instant,
     retry_backoff: Duration,
     /// Publishes a partition whose leader does not respond; see `Self::outage`.
     outage: watch::Sender<Option<TopicPartition>>,
@@ -311,7 +312,7 @@ impl Consumer {
             is_fetch_due: false,
             ready: VecDeque::new(),
             current: None,
-            search_at: Instant::now(),
+            lookup_at: Instant::now(),
             retry_backoff: RETRY_BACKOFF_MIN,
             outage: watch::Sender::default(),
         }
@@ -350,8 +351,8 @@ impl Consumer {
     pub fn assign(&mut self, partition: TopicPartition, position: Position, stop: Option<i64>) {
         self.unassign(&partition);
         self.partitions
-            .insert(partition, Assigned::new(position, stop));
-        self.search_at = Instant::now();
+            .insert(partition, PartitionState::new(position, stop));
+        self.lookup_at = Instant::now();
     }
 
     /// Removes a partition, and drops its buffered records.
@@ -371,7 +372,7 @@ impl Consumer {
             .map(|(partition, assigned)| (partition.clone(), assigned.position))
             .collect();
 
-        // `Assigned::position` is only updated once all records in `current` are read.
+        // `PartitionState::position` is only updated once all records in `current` are read.
         if let Some(current) = &self.current {
             positions.insert(current.partition.clone(), current.consumed());
         }
@@ -416,7 +417,7 @@ impl Consumer {
 
     /// Returns whether there are partitions and all have been fetched up to their stop offsets.
     fn is_at_stop(&self) -> bool {
-        !self.partitions.is_empty() && self.partitions.values().all(Assigned::is_at_stop)
+        !self.partitions.is_empty() && self.partitions.values().all(PartitionState::is_at_stop)
     }
 
     /// Returns the next record if it has already been fetched.
@@ -450,15 +451,15 @@ impl Consumer {
 
     /// Waits for a Fetch response, or looks up the leaders if a lookup is due.
     async fn wait(&mut self) -> Result<(), ClientError> {
-        let is_search_needed = self
+        let is_lookup_needed = self
             .partitions
             .values()
-            .any(|assigned| assigned.needs_search() && !assigned.is_at_stop());
-        if is_search_needed && self.search_at <= Instant::now() {
-            return self.find_leaders().await;
+            .any(|assigned| assigned.needs_lookup() && !assigned.is_at_stop());
+        if is_lookup_needed && self.lookup_at <= Instant::now() {
+            return self.look_up().await;
         }
 
-        let search_at = self.search_at;
+        let lookup_at = self.lookup_at;
         let is_idle = self.fetches.is_empty();
         tokio::select! {
             Some(fetched) = self.fetches.join_next(), if !is_idle => match fetched {
@@ -467,23 +468,25 @@ impl Consumer {
                 // The task was cancelled.
                 Err(_) => Ok(()),
             },
-            () = sleep_until(search_at), if is_search_needed => Ok(()),
-            // Keeps `select!` from panicking if no partition is assigned. A group consumer cancels
-            // this wait when its assignment arrives.
+            () = sleep_until(lookup_at), if is_lookup_needed => Ok(()),
+            // Without assigned partitions, both branches above are disabled, and `select!` would
+            // panic. This branch waits instead, until the caller cancels the future. A group
+            // consumer does so when its assignment arrives.
             () = std::future::pending() => Ok(()),
         }
     }
 
-    /// Looks up the unknown leaders, and resolves the pending seeks to offsets.
-    async fn find_leaders(&mut self) -> Result<(), ClientError> {
+    /// Looks up the unknown leaders, resolves the pending seeks to offsets, and starts to fetch the
+    /// partitions that now have both.
+    async fn look_up(&mut self) -> Result<(), ClientError> {
         // Schedule the next lookup in case this one fails. A successful fetch resets the backoff.
-        self.search_at = Instant::now() + self.retry_backoff;
+        self.lookup_at = Instant::now() + self.retry_backoff;
         self.retry_backoff = (self.retry_backoff * 2).min(RETRY_BACKOFF_MAX);
 
         let unresolved = self
             .partitions
             .iter()
-            .filter(|(_, assigned)| assigned.needs_search());
+            .filter(|(_, assigned)| assigned.needs_lookup());
         let names = topic_names(unresolved.map(|(partition, _)| partition));
         let describe_topics = async {
             self.client.refresh().await?;
@@ -492,9 +495,9 @@ impl Consumer {
         let topics = match describe_topics.await {
             Ok(topics) => topics,
             // The cluster is unreachable. Marking the partitions reports the outage, and the lookup
-            // is repeated at `search_at`.
+            // is repeated at `lookup_at`.
             Err(error) if error.is_temporary() => {
-                self.lose_leaders(Assigned::needs_search);
+                self.lose_leaders(PartitionState::needs_lookup);
                 return Ok(());
             }
             Err(error) => return Err(error),
@@ -503,14 +506,18 @@ impl Consumer {
         for (name, topic) in topics {
             match topic {
                 Ok(topic) => self.update_leaders(name.into(), topic)?,
-                // The partitions of this topic still need a search, so the next lookup includes
+                // The partitions of this topic are still unresolved, so the next lookup includes
                 // them.
                 Err(error) if error.is_temporary() => {}
                 Err(error) => return Err(error.into()),
             }
         }
 
-        self.find_offsets().await
+        self.resolve_seeks().await?;
+
+        self.is_fetch_due = true;
+        self.start_fetches();
+        Ok(())
     }
 
     /// Applies the metadata of a topic to its assigned partitions.
@@ -533,7 +540,7 @@ impl Consumer {
     }
 
     /// Forgets the leaders of the partitions that a failed request was for.
-    fn lose_leaders(&mut self, is_affected: impl Fn(&Assigned) -> bool) {
+    fn lose_leaders(&mut self, is_affected: impl Fn(&PartitionState) -> bool) {
         for assigned in self.partitions.values_mut() {
             if is_affected(assigned) {
                 assigned.lose_leader();
@@ -541,8 +548,8 @@ impl Consumer {
         }
     }
 
-    /// Resolves the pending seeks of the partitions that have a leader, and starts fetching.
-    async fn find_offsets(&mut self) -> Result<(), ClientError> {
+    /// Resolves the pending seeks of the partitions that have a leader.
+    async fn resolve_seeks(&mut self) -> Result<(), ClientError> {
         let seeks: BTreeMap<TopicPartition, Position> = self
             .partitions
             .iter()
@@ -566,9 +573,6 @@ impl Consumer {
             Err(error) if error.is_temporary() => tracing::debug!(%error, "offsets not found"),
             Err(error) => return Err(error),
         }
-
-        self.is_fetch_due = true;
-        self.start_fetches();
         Ok(())
     }
 
@@ -603,7 +607,7 @@ impl Consumer {
             self.busy_leaders.insert(leader);
             self.fetches.spawn(async move {
                 let result = fetch.send(&peer, limit).await;
-                Fetched {
+                FetchOutcome {
                     request,
                     leader,
                     result,
@@ -617,7 +621,7 @@ impl Consumer {
     }
 
     /// Applies the outcome of a Fetch request, and sends the next requests.
-    fn accept(&mut self, fetched: Fetched) -> Result<(), ClientError> {
+    fn accept(&mut self, fetched: FetchOutcome) -> Result<(), ClientError> {
         self.busy_leaders.remove(&fetched.leader);
         self.is_fetch_due = true;
 
@@ -702,16 +706,16 @@ impl Consumer {
 }
 
 /// The partitions of one Fetch request.
-type FetchPartitions<'a> = Vec<(&'a TopicPartition, &'a mut Assigned)>;
+type FetchPartitions<'a> = Vec<(&'a TopicPartition, &'a mut PartitionState)>;
 
 /// Groups the partitions that can be fetched now by their leader.
 fn fetchable_by_leader<'a>(
-    partitions: &'a mut BTreeMap<TopicPartition, Assigned>,
+    partitions: &'a mut BTreeMap<TopicPartition, PartitionState>,
     busy_leaders: &BTreeSet<i32>,
 ) -> BTreeMap<i32, FetchPartitions<'a>> {
     let mut by_leader: BTreeMap<i32, FetchPartitions<'a>> = BTreeMap::new();
     for (partition, assigned) in partitions {
-        if assigned.needs_search() || assigned.is_at_stop() {
+        if assigned.needs_lookup() || assigned.is_at_stop() {
             continue;
         }
 

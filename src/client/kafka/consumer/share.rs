@@ -9,6 +9,12 @@
 //! The consumer has one *share session* with each leader. Acknowledgements are queued, and are sent
 //! with the next ShareFetch request of the session, or with the request that closes the session.
 //! Partitions are identified by their index, because the consumer reads only one topic.
+//!
+//! ```text
+//! poll -> heartbeat, if one is due -> one ShareFetch per leader -> `ready` -> caller
+//!                                              ^                                |
+//!                                              +------- `acknowledged` <--------+
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -51,6 +57,9 @@ const LEAVE: i32 = -1;
 const OPEN_SESSION: i32 = 0;
 const CLOSE_SESSION: i32 = -1;
 
+type PartitionIndex = i32;
+type LeaderId = i32;
+
 /// How a consumer acknowledges a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledgement {
@@ -87,19 +96,23 @@ struct AcknowledgedRange {
     how: Acknowledgement,
 }
 
-impl AcknowledgedRange {
-    /// Cuts the offsets of this range off `next`, and then extends this range over `next` if that
-    /// continues it with the same acknowledgement.
-    ///
-    /// For example, Accept 1..=3 and Accept 4..=5 make this range Accept 1..=5. After that range,
-    /// Release 5..=6 becomes Release 6..=6.
-    fn merge_with(&mut self, next: &mut Self) {
-        let end = self.last_offset + 1;
-        next.first_offset = next.first_offset.max(end);
+type RangesByPartition = BTreeMap<PartitionIndex, Vec<AcknowledgedRange>>;
 
-        if next.how == self.how && next.first_offset == end {
-            self.last_offset = self.last_offset.max(next.last_offset);
+impl AcknowledgedRange {
+    /// Returns the part of this range that lies after `offset`, if there is one.
+    fn after(self, offset: i64) -> Option<Self> {
+        if self.last_offset <= offset {
+            return None;
         }
+        Some(Self {
+            first_offset: self.first_offset.max(offset + 1),
+            ..self
+        })
+    }
+
+    /// Returns whether this range directly follows `previous`, with the same acknowledgement.
+    fn continues(self, previous: Self) -> bool {
+        self.how == previous.how && self.first_offset == previous.last_offset + 1
     }
 
     fn for_share_fetch(self) -> AcknowledgementBatch {
@@ -132,19 +145,19 @@ pub struct ShareConsumer {
     /// Time of the next heartbeat.
     heartbeat_at: Instant,
     /// Indexes of the assigned partitions.
-    assigned: Vec<i32>,
+    assigned: Vec<PartitionIndex>,
 
-    /// Leader id of each assigned partition that has one.
-    leaders: BTreeMap<i32, i32>,
+    /// Leader of each assigned partition that has one.
+    leaders: BTreeMap<PartitionIndex, LeaderId>,
     /// Share session with each leader.
-    sessions: BTreeMap<i32, Session>,
+    sessions: BTreeMap<LeaderId, Session>,
     /// Acquired records that the caller has not received yet.
     ready: VecDeque<SharedRecord>,
 
     /// Acknowledgements of each partition that have not been sent yet.
-    acknowledged: BTreeMap<i32, Vec<AcknowledgedRange>>,
+    acknowledged: RangesByPartition,
     /// First error of each partition since the last call of [`Self::take_acknowledgement_errors`].
-    acknowledgement_errors: BTreeMap<i32, ApiError>,
+    acknowledgement_errors: BTreeMap<PartitionIndex, ApiError>,
 }
 
 impl ShareConsumer {
@@ -222,7 +235,7 @@ impl ShareConsumer {
 
     fn acknowledge_range(
         &mut self,
-        partition: i32,
+        partition: PartitionIndex,
         first_offset: i64,
         last_offset: i64,
         how: Acknowledgement,
@@ -241,7 +254,7 @@ impl ShareConsumer {
         std::mem::take(&mut self.acknowledgement_errors)
     }
 
-    fn fail_acknowledgements(&mut self, partition: i32, error: ApiError) {
+    fn fail_acknowledgements(&mut self, partition: PartitionIndex, error: ApiError) {
         self.acknowledgement_errors
             .entry(partition)
             .or_insert(error);
@@ -275,7 +288,7 @@ impl ShareConsumer {
     }
 
     /// Closes the share session with a leader, and sends the pending acknowledgements for it.
-    async fn close_session(&mut self, leader: i32) -> Result<(), ClientError> {
+    async fn close_session(&mut self, leader: LeaderId) -> Result<(), ClientError> {
         let mut partitions = Vec::new();
         for (index, ranges) in self.take_acknowledged(leader) {
             let batches = ranges
@@ -388,7 +401,7 @@ impl ShareConsumer {
 
     /// Closes a share session while the consumer keeps running. A failure is recorded for each
     /// partition whose acknowledgements the request carried.
-    async fn close_session_early(&mut self, leader: i32) {
+    async fn close_session_early(&mut self, leader: LeaderId) {
         self.sessions.remove(&leader);
 
         let sent: Vec<i32> = self
@@ -404,19 +417,21 @@ impl ShareConsumer {
         }
     }
 
-    fn is_led_by(&self, partition: i32, leader: i32) -> bool {
+    fn is_led_by(&self, partition: PartitionIndex, leader: LeaderId) -> bool {
         self.leaders.get(&partition) == Some(&leader)
     }
 
     /// Removes the pending acknowledgements for one leader, and returns them in the order of their
     /// offsets.
-    fn take_acknowledged(&mut self, leader: i32) -> BTreeMap<i32, Vec<AcknowledgedRange>> {
+    fn take_acknowledged(&mut self, leader: LeaderId) -> RangesByPartition {
         let (mut taken, remaining): (BTreeMap<_, _>, _) = std::mem::take(&mut self.acknowledged)
             .into_iter()
             .partition(|(index, _)| self.is_led_by(*index, leader));
         self.acknowledged = remaining;
 
-        taken.values_mut().for_each(sort_and_merge);
+        for ranges in taken.values_mut() {
+            sort_and_merge(ranges);
+        }
         taken
     }
 
@@ -460,25 +475,11 @@ impl ShareConsumer {
         result
     }
 
-    /// Queues the records of all partitions in a response. Returns the first error of a partition.
-    fn accept(&mut self, leader: i32, response: ShareFetchResponse) -> Result<(), ClientError> {
-        self.sessions.entry(leader).or_default().epoch += 1;
-
-        let mut result = Ok(());
-        for topic in response.responses {
-            for data in topic.partitions {
-                let accepted = self.accept_partition(leader, data);
-                result = result.and(accepted);
-            }
-        }
-        result
-    }
-
     /// Drops the share session after a failed request, so that the next request opens a new one.
     /// Returns the error unless a new session resolves it.
     fn fetch_failed(
         &mut self,
-        leader: i32,
+        leader: LeaderId,
         request: &ShareFetchRequest,
         error: ClientError,
     ) -> Result<(), ClientError> {
@@ -500,28 +501,15 @@ impl ShareConsumer {
 
     /// Builds the next request for a leader. Moves the pending acknowledgements into it, and
     /// updates the partitions of the share session.
-    fn prepare_fetch(&mut self, leader: i32, wait: Duration) -> ShareFetchRequest {
-        let mut acknowledged = self.take_acknowledged(leader);
-        let indexes: BTreeSet<i32> = self
-            .leaders
-            .iter()
-            .filter(|(_, partition_leader)| **partition_leader == leader)
-            .map(|(index, _)| *index)
-            .collect();
+    fn prepare_fetch(&mut self, leader: LeaderId, wait: Duration) -> ShareFetchRequest {
+        let mut acknowledged = self.take_sendable_acknowledgements(leader);
+        let indexes = self.partitions_led_by(leader);
 
         let session = self.sessions.entry(leader).or_default();
         let epoch = session.epoch;
         // The broker keeps a partition in the session until a request lists it as forgotten.
         let forgotten: Vec<i32> = session.partitions.difference(&indexes).copied().collect();
         session.partitions.clone_from(&indexes);
-
-        // A new session cannot acknowledge records of an earlier one.
-        if epoch == OPEN_SESSION {
-            for index in std::mem::take(&mut acknowledged).into_keys() {
-                let error = ApiError::new(ErrorCode::ShareSessionNotFound, None);
-                self.fail_acknowledgements(index, error);
-            }
-        }
 
         let partitions = indexes.iter().map(|index| {
             let ranges = acknowledged.remove(index).unwrap_or_default();
@@ -555,8 +543,54 @@ impl ShareConsumer {
             .with_forgotten_topics_data(forgotten_topics)
     }
 
+    /// Removes the pending acknowledgements for the next request to a leader. If that request opens
+    /// a session, they fail instead: a new session cannot acknowledge records of an earlier one.
+    fn take_sendable_acknowledgements(&mut self, leader: LeaderId) -> RangesByPartition {
+        let acknowledged = self.take_acknowledged(leader);
+        let session = self.sessions.get(&leader);
+        if session.is_some_and(|session| session.epoch != OPEN_SESSION) {
+            return acknowledged;
+        }
+
+        for index in acknowledged.into_keys() {
+            let error = ApiError::new(ErrorCode::ShareSessionNotFound, None);
+            self.fail_acknowledgements(index, error);
+        }
+        RangesByPartition::new()
+    }
+
+    fn partitions_led_by(&self, leader: LeaderId) -> BTreeSet<PartitionIndex> {
+        self.leaders
+            .iter()
+            .filter(|(_, partition_leader)| **partition_leader == leader)
+            .map(|(index, _)| *index)
+            .collect()
+    }
+
+    /// Queues the records of all partitions in a response. Returns the first error of a partition.
+    fn accept(
+        &mut self,
+        leader: LeaderId,
+        response: ShareFetchResponse,
+    ) -> Result<(), ClientError> {
+        self.sessions.entry(leader).or_default().epoch += 1;
+
+        let mut result = Ok(());
+        for topic in response.responses {
+            for data in topic.partitions {
+                let accepted = self.accept_partition(leader, data);
+                result = result.and(accepted);
+            }
+        }
+        result
+    }
+
     /// Applies the response for one partition: the result of its acknowledgements, and its records.
-    fn accept_partition(&mut self, leader: i32, data: PartitionData) -> Result<(), ClientError> {
+    fn accept_partition(
+        &mut self,
+        leader: LeaderId,
+        data: PartitionData,
+    ) -> Result<(), ClientError> {
         let index = data.partition_index;
         let acknowledge_result = check(
             data.acknowledge_error_code,
@@ -597,35 +631,54 @@ impl ShareConsumer {
         mut fetched: FetchedRecords,
         ranges: &[AcquiredRecords],
     ) -> Result<(), ClientError> {
-        let index = fetched.partition.partition;
-
-        // The ranges and the records are both sorted by offset, so one pass over them suffices.
-        let mut next = fetched.read_record()?;
+        // The ranges and the records are both sorted by offset, so one pass over them suffices. The
+        // record that ends one range is the first candidate for the next range.
+        let mut next_record = fetched.read_record()?;
         for range in ranges {
-            // First offset of the range that is neither queued nor acknowledged as a gap.
-            let mut expected_offset = range.first_offset;
-            while let Some(consumed) =
-                next.take_if(|consumed| consumed.record.offset <= range.last_offset)
-            {
-                let offset = consumed.record.offset;
-                let is_acquired = offset >= expected_offset;
-                if is_acquired {
-                    self.acknowledge_gap(index, expected_offset, offset - 1);
-                    self.ready.push_back(SharedRecord {
-                        record: consumed,
-                        delivery_count: range.delivery_count,
-                    });
-                    expected_offset = offset + 1;
-                }
-                next = fetched.read_record()?;
-            }
-            self.acknowledge_gap(index, expected_offset, range.last_offset);
+            next_record = self.queue_range(range, next_record, &mut fetched)?;
         }
         Ok(())
     }
 
+    /// Queues the records of one acquired range. Starts with `next_record`, and reads the further
+    /// records from `fetched`. Returns the first record after the range, if there is one.
+    fn queue_range(
+        &mut self,
+        range: &AcquiredRecords,
+        mut next_record: Option<ConsumedRecord>,
+        fetched: &mut FetchedRecords,
+    ) -> Result<Option<ConsumedRecord>, ClientError> {
+        let index = fetched.partition.partition;
+        // First offset of the range that is neither queued nor acknowledged as a gap.
+        let mut expected_offset = range.first_offset;
+
+        let record_after_range = loop {
+            let Some(consumed) = next_record else {
+                break None;
+            };
+            let offset = consumed.record.offset;
+            if offset > range.last_offset {
+                break Some(consumed);
+            }
+
+            // The broker returns whole batches, which can begin before the range.
+            if offset >= expected_offset {
+                self.acknowledge_gap(index, expected_offset, offset - 1);
+                self.ready.push_back(SharedRecord {
+                    record: consumed,
+                    delivery_count: range.delivery_count,
+                });
+                expected_offset = offset + 1;
+            }
+            next_record = fetched.read_record()?;
+        };
+
+        self.acknowledge_gap(index, expected_offset, range.last_offset);
+        Ok(record_after_range)
+    }
+
     /// Acknowledges offsets that have no record. Does nothing for an empty range.
-    fn acknowledge_gap(&mut self, partition: i32, first_offset: i64, last_offset: i64) {
+    fn acknowledge_gap(&mut self, partition: PartitionIndex, first_offset: i64, last_offset: i64) {
         if first_offset <= last_offset {
             self.acknowledge_range(partition, first_offset, last_offset, Acknowledgement::Gap);
         }
@@ -634,13 +687,27 @@ impl ShareConsumer {
 
 /// Sorts ranges by offset, as brokers require, and merges those that touch or overlap. If a record
 /// was acknowledged twice, the first acknowledgement applies.
+///
+/// For example, Accept 1..=3, Accept 4..=5 and Release 5..=6 become Accept 1..=5 and Release 6..=6.
 fn sort_and_merge(ranges: &mut Vec<AcknowledgedRange>) {
     ranges.sort_by_key(|range| range.first_offset);
-    // `dedup_by` passes each range with the last one that was kept, and removes it on `true`.
-    ranges.dedup_by(|range, previous| {
-        previous.merge_with(range);
-        range.last_offset <= previous.last_offset
-    });
+
+    // The ranges are merged in place: `ranges[..=last_kept]` holds the result so far.
+    let mut last_kept = 0;
+    for position in 1..ranges.len() {
+        let previous = ranges[last_kept];
+        let Some(range) = ranges[position].after(previous.last_offset) else {
+            continue;
+        };
+
+        if range.continues(previous) {
+            ranges[last_kept].last_offset = range.last_offset;
+        } else {
+            last_kept += 1;
+            ranges[last_kept] = range;
+        }
+    }
+    ranges.truncate(last_kept + 1);
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ async fn a_recreated_topic_is_read_from_its_start() {
     assert!(seek_after([7, 8], Some(9)).is_err());
 }
 
-/// `find_leaders` can be cancelled after it has found the leaders but before it has resolved the
+/// `look_up` can be cancelled after it has found the leaders but before it has resolved the
 /// offsets.
 #[tokio::test]
 async fn partitions_are_not_fetched_before_their_offset_is_known() {
@@ -41,7 +41,7 @@ async fn partitions_are_not_fetched_before_their_offset_is_known() {
     consumer.assign(partition.clone(), Position::Latest, None);
     let assigned = consumer.partitions.get_mut(&partition).expect("assigned");
     assigned.leader = Some((1, 0));
-    assert!(assigned.needs_search());
+    assert!(assigned.needs_lookup());
 
     consumer.is_fetch_due = true;
     consumer.start_fetches();

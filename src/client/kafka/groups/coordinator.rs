@@ -11,6 +11,7 @@ use ottla_base::ErrorCode;
 use super::{
     CommittedOffsets, Group, GroupKind, GroupResults, ListedGroup, ShareOffset, listed_group,
 };
+use crate::cluster::Retries;
 use crate::{ApiError, Client, ClientError, Node, PartitionResults, check};
 
 /// Position of a group in its partitions.
@@ -46,16 +47,15 @@ impl Client {
         node: &Node,
         is_wanted: &(dyn Fn(&str) -> bool + Sync),
     ) -> Result<Vec<CoordinatedGroup>, ClientError> {
-        self.retry(|| async {
+        let mut retries = Retries::new(self.settings().api_timeout);
+        loop {
             match self.groups_of_coordinator_once(node, is_wanted).await {
-                // An error without a code, such as a failed connection, is returned as
-                // `Ok(Err(..))`, which ends the retries.
-                Err(error) if error.code().is_none() => Ok(Err(error)),
-                Err(error) => Err(error),
-                Ok(groups) => Ok(Ok(groups)),
+                Ok(groups) => return Ok(groups),
+                // An error without a code, such as a failed connection, is not retried.
+                Err(error) if error.code().is_none() => return Err(error),
+                Err(error) => self.prepare_retry(&mut retries, error).await?,
             }
-        })
-        .await?
+        }
     }
 
     async fn groups_of_coordinator_once(
@@ -71,7 +71,10 @@ impl Client {
         // whole OffsetFetch call.
         let mut share_ids = Vec::new();
         let mut other_ids = Vec::new();
-        for group in described.values().flatten() {
+        for description in described.values() {
+            let Ok(group) = description else {
+                continue;
+            };
             match group.kind {
                 GroupKind::Share => share_ids.push(group.id.clone()),
                 _ => other_ids.push(group.id.clone()),

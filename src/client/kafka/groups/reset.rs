@@ -53,18 +53,21 @@ impl Client {
         match position {
             GroupPosition::Earliest => {
                 let starts = self.log_offsets(partitions, OffsetSpec::Earliest).await?;
-                self.or_log_end(partitions, starts, None).await
+                self.fill_with_end_offsets(partitions, starts, None).await
             }
-            GroupPosition::Latest => self.or_log_end(partitions, BTreeMap::new(), None).await,
+            GroupPosition::Latest => {
+                let ends = self.log_offsets(partitions, OffsetSpec::Latest).await?;
+                Ok(new_offsets(ends, None))
+            }
             GroupPosition::Current => {
                 let current = offsets_by_partition(partitions, committed_offset);
-                self.or_log_end(partitions, current, None).await
+                self.fill_with_end_offsets(partitions, current, None).await
             }
             GroupPosition::Time(time_ms) => {
                 let at_time = self
                     .log_offsets(partitions, OffsetSpec::at_time(time_ms))
                     .await?;
-                self.or_log_end(partitions, at_time, Some(Adjustment::NoLaterRecord))
+                self.fill_with_end_offsets(partitions, at_time, Some(Adjustment::NoLaterRecord))
                     .await
             }
             GroupPosition::Offset(offset) => {
@@ -82,7 +85,7 @@ impl Client {
 
     /// Moves each partition to its offset in `resolved`, or to the end of the log if it has none.
     /// Only the latter are marked with `adjustment`.
-    async fn or_log_end(
+    async fn fill_with_end_offsets(
         &self,
         partitions: &[TopicPartition],
         resolved: BTreeMap<TopicPartition, i64>,
@@ -95,19 +98,8 @@ impl Client {
             .collect();
         let ends = self.log_offsets(&unresolved, OffsetSpec::Latest).await?;
 
-        let mut offsets = NewOffsets::new();
-        for (partition, offset) in resolved {
-            offsets.insert(
-                partition,
-                NewOffset {
-                    offset,
-                    adjustment: None,
-                },
-            );
-        }
-        for (partition, offset) in ends {
-            offsets.insert(partition, NewOffset { offset, adjustment });
-        }
+        let mut offsets = new_offsets(resolved, None);
+        offsets.extend(new_offsets(ends, adjustment));
         Ok(offsets)
     }
 
@@ -184,6 +176,17 @@ impl Client {
         }
         Ok(offsets)
     }
+}
+
+/// Marks each of the offsets with the same `adjustment`.
+fn new_offsets(
+    offsets: BTreeMap<TopicPartition, i64>,
+    adjustment: Option<Adjustment>,
+) -> NewOffsets {
+    offsets
+        .into_iter()
+        .map(|(partition, offset)| (partition, NewOffset { offset, adjustment }))
+        .collect()
 }
 
 /// Maps each partition to its offset. Omits the partitions for which `offset` returns `None`.

@@ -86,6 +86,19 @@ pub fn topic_names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>)
     names.into_iter().collect()
 }
 
+/// The entry for one partition in the response of a leader.
+pub struct PartitionResponse<T> {
+    pub error_code: i16,
+    /// Only valid if there is no error.
+    pub value: T,
+}
+
+/// The entries for all partitions in the response of a leader.
+pub type LeaderResponse<T> = Vec<(TopicPartition, PartitionResponse<T>)>;
+
+/// The result of each partition after one attempt, which may be a retriable error.
+type AttemptResults<T> = Vec<(TopicPartition, Result<T, ApiError>)>;
+
 /// Partitions grouped by the broker that leads them.
 #[derive(Default)]
 struct Leaders {
@@ -96,13 +109,19 @@ struct Leaders {
 
 impl Client {
     /// Sends a request to the leader of each partition. Retries partitions with a retriable error,
-    /// such as a leader change, until the API timeout expires. `results` extracts the error code
-    /// and the value of each partition from a response.
+    /// such as a leader change, until the API timeout expires.
+    ///
+    /// `build_request` creates the request for the partitions of one leader, and `read_response`
+    /// extracts the entries of these partitions from its response.
+    ///
+    /// UNKNOWN_TOPIC_OR_PARTITION has two meanings here. From a leader, it is retried, because a
+    /// newly elected leader may not have created the partition yet. From the metadata, it is final,
+    /// so that a misspelled topic fails at once and not after the API timeout.
     pub async fn send_to_leaders<R: PeerRequest, T>(
         &self,
         partitions: impl IntoIterator<Item = TopicPartition>,
-        request: impl Fn(&[TopicPartition]) -> R,
-        results: impl Fn(R::Response) -> Vec<(TopicPartition, (i16, T))>,
+        build_request: impl Fn(&[TopicPartition]) -> R,
+        read_response: impl Fn(R::Response) -> LeaderResponse<T>,
     ) -> PartitionResults<T> {
         let mut pending: BTreeSet<TopicPartition> = partitions.into_iter().collect();
         let mut done = PartitionResults::new();
@@ -111,30 +130,27 @@ impl Client {
         }
 
         let mut retries = Retries::new(self.settings().api_timeout);
-        let final_error = loop {
-            let round = self
-                .send_to_leaders_once(&pending, &request, &results)
+        let error_of_pending = loop {
+            let attempt = self
+                .send_to_leaders_once(&pending, &build_request, &read_response)
                 .await;
-            let round_error = match round {
-                Ok(round) => record_results(round, &mut pending, &mut done),
-                Err(error) => Some(error),
+            let outcome = match attempt {
+                Ok(results) => record_final_results(results, &mut pending, &mut done),
+                Err(error) => Err(error),
             };
 
-            let Some(error) = round_error else {
-                break None;
+            let Err(error) = outcome else {
+                // Nothing needs a retry. A partition is only still pending if its leader has
+                // omitted it from the response.
+                break ApiError::new(ErrorCode::UnknownServerError, None);
             };
-            if let Err(error) = retries.wait(error).await {
-                break Some(api_error(&error));
+            if let Err(final_error) = retries.wait(error).await {
+                break api_error(&final_error);
             }
         };
 
         for partition in pending {
-            let error = match &final_error {
-                Some(error) => error.clone(),
-                // The last round has succeeded, but the leader has omitted this partition.
-                None => ApiError::new(ErrorCode::UnknownServerError, None),
-            };
-            done.insert(partition, Err(error));
+            done.insert(partition, Err(error_of_pending.clone()));
         }
         done
     }
@@ -143,26 +159,26 @@ impl Client {
     async fn send_to_leaders_once<R: PeerRequest, T>(
         &self,
         partitions: &BTreeSet<TopicPartition>,
-        request: &impl Fn(&[TopicPartition]) -> R,
-        results: &impl Fn(R::Response) -> Vec<(TopicPartition, (i16, T))>,
-    ) -> Result<Vec<(TopicPartition, Result<T, ApiError>)>, ClientError> {
+        build_request: &impl Fn(&[TopicPartition]) -> R,
+        read_response: &impl Fn(R::Response) -> LeaderResponse<T>,
+    ) -> Result<AttemptResults<T>, ClientError> {
         let leaders = self.leaders(partitions).await?;
 
         let calls = leaders
             .by_leader
             .into_iter()
             .map(|(leader, partitions)| async move {
-                match self.broker(leader, &request(&partitions)).await {
-                    Ok(response) => check_leader_results(results(response)).collect(),
+                match self.broker(leader, &build_request(&partitions)).await {
+                    Ok(response) => check_leader_results(read_response(response)).collect(),
                     Err(error) => fail_all(partitions, &error),
                 }
             });
-        let mut round: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        let mut results: AttemptResults<T> = join_all(calls).await.into_iter().flatten().collect();
 
         for (partition, error) in leaders.without_leader {
-            round.push((partition, Err(error)));
+            results.push((partition, Err(error)));
         }
-        Ok(round)
+        Ok(results)
     }
 
     /// Fetches the metadata of the partitions, and groups them by leader.
@@ -190,31 +206,34 @@ impl Client {
     }
 }
 
-/// Moves the partitions that have a final result from `pending` to `done`. Returns the last
-/// retriable error, if there is one.
-fn record_results<T>(
-    round: Vec<(TopicPartition, Result<T, ApiError>)>,
+/// Moves the partitions that have a final result from `pending` to `done`. If any partition has a
+/// retriable error, fails afterwards with the last such error.
+fn record_final_results<T>(
+    results: AttemptResults<T>,
     pending: &mut BTreeSet<TopicPartition>,
     done: &mut PartitionResults<T>,
-) -> Option<ClientError> {
-    let mut retriable = None;
-    for (partition, result) in round {
+) -> Result<(), ClientError> {
+    let mut outcome = Ok(());
+    for (partition, result) in results {
         match result {
-            Err(error) if is_temporary(&error) => retriable = Some(error.into()),
+            Err(error) if needs_retry(&error) => outcome = Err(ClientError::from(error)),
             result => {
                 pending.remove(&partition);
                 done.insert(partition, result);
             }
         }
     }
-    retriable
+    outcome
+}
+
+/// Returns whether a partition is sent again after this error.
+fn needs_retry(error: &ApiError) -> bool {
+    let is_missing_from_metadata = error.code == ErrorCode::UnknownTopicOrPartition;
+    error.is_temporary() && !is_missing_from_metadata
 }
 
 /// Reports the error of a whole request for each of its partitions.
-fn fail_all<T>(
-    partitions: Vec<TopicPartition>,
-    error: &ClientError,
-) -> Vec<(TopicPartition, Result<T, ApiError>)> {
+fn fail_all<T>(partitions: Vec<TopicPartition>, error: &ClientError) -> AttemptResults<T> {
     let error = api_error(error);
     partitions
         .into_iter()
@@ -224,10 +243,10 @@ fn fail_all<T>(
 
 /// Converts the error code and the value of each partition in a leader's response to a result.
 fn check_leader_results<T>(
-    results: Vec<(TopicPartition, (i16, T))>,
+    response: LeaderResponse<T>,
 ) -> impl Iterator<Item = (TopicPartition, Result<T, ApiError>)> {
-    results.into_iter().map(|(partition, (code, value))| {
-        let result = check_leader(code).map(|()| value);
+    response.into_iter().map(|(partition, entry)| {
+        let result = check_leader(entry.error_code).map(|()| entry.value);
         (partition, result)
     })
 }
@@ -239,13 +258,6 @@ fn check_leader(code: i16) -> Result<(), ApiError> {
         ErrorCode::UnknownTopicOrPartition => ApiError::new(ErrorCode::NotLeaderOrFollower, None),
         _ => error,
     })
-}
-
-/// Returns whether the error is retriable. UNKNOWN_TOPIC_OR_PARTITION can only come from the
-/// metadata here, because `check_leader` replaces a leader's. It is treated as permanent, so that a
-/// misspelled topic fails at once and not after the API timeout.
-fn is_temporary(error: &ApiError) -> bool {
-    error.code != ErrorCode::UnknownTopicOrPartition && error.is_temporary()
 }
 
 /// Converts the error of a whole request to an error that can be reported for each of its

@@ -12,7 +12,9 @@ use kafka_protocol::messages::{
 use ottla_base::TopicPartition;
 
 use super::replica_fetch::DEBUGGING;
-use super::{PartitionResults, by_topic, check_leader_results, in_topic};
+use super::{
+    LeaderResponse, PartitionResponse, PartitionResults, by_topic, check_leader_results, in_topic,
+};
 use crate::time::now_ms;
 use crate::versions::AtLeast;
 use crate::{Client, ClientError, check, non_negative};
@@ -166,15 +168,18 @@ impl Client {
     ) -> Result<i64, ClientError> {
         // A follower rejects the request of a consumer, but answers one with Kafka's debugging
         // replica id.
-        let mut request = self.list_offsets_request(vec![(partition, spec)], Isolation::default());
-        request.request.replica_id = DEBUGGING;
-        let response = self.broker(broker, &request).await?;
+        let mut versioned =
+            self.list_offsets_request(vec![(partition, spec)], Isolation::default());
+        versioned.request.replica_id = DEBUGGING;
+        let response = self.broker(broker, &versioned).await?;
 
-        // The response has at most one partition. The result is 0 if it contains no offset.
+        // The result is 0 if the response omits the partition, or has no offset for it.
         let mut offset = 0;
-        for (_, (code, found)) in found_offsets(response) {
-            check(code, None)?;
-            offset = found.offset.unwrap_or(offset);
+        for (_, entry) in found_offsets(response) {
+            check(entry.error_code, None)?;
+            if let Some(found) = entry.value.offset {
+                offset = found;
+            }
         }
         Ok(offset)
     }
@@ -244,17 +249,18 @@ impl Client {
     ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
         let mut offsets = BTreeMap::new();
 
-        // This normally takes at most two rounds, because a lookup of `Latest` always finds an
-        // offset.
+        // The second pass looks up the end offsets of the partitions without a match. It is
+        // normally the last one, because every partition has an end offset.
         while !specs.is_empty() {
+            let mut without_match = BTreeMap::new();
             for (partition, found) in self.lookup_offsets(&specs, isolation).await {
                 if let Some(offset) = found?.offset {
-                    specs.remove(&partition);
                     offsets.insert(partition, offset);
                 } else {
-                    specs.insert(partition, OffsetSpec::Latest);
+                    without_match.insert(partition, OffsetSpec::Latest);
                 }
             }
+            specs = without_match;
         }
         Ok(offsets)
     }
@@ -297,18 +303,21 @@ impl Client {
 }
 
 /// Returns the error code and the new log start offset of each partition in a response.
-fn low_watermarks(response: DeleteRecordsResponse) -> Vec<(TopicPartition, (i16, i64))> {
+fn low_watermarks(response: DeleteRecordsResponse) -> LeaderResponse<i64> {
     let results = response.topics.into_iter().flat_map(|topic| {
         in_topic(&topic.name, topic.partitions, |result| {
-            let outcome = (result.error_code, result.low_watermark);
-            (result.partition_index, outcome)
+            let entry = PartitionResponse {
+                error_code: result.error_code,
+                value: result.low_watermark,
+            };
+            (result.partition_index, entry)
         })
     });
     results.collect()
 }
 
 /// Returns the error code and the offset of each partition in a response.
-fn found_offsets(response: ListOffsetsResponse) -> Vec<(TopicPartition, (i16, FoundOffset))> {
+fn found_offsets(response: ListOffsetsResponse) -> LeaderResponse<FoundOffset> {
     let results = response.topics.into_iter().flat_map(|topic| {
         in_topic(&topic.name, topic.partitions, |result| {
             let found = FoundOffset {
@@ -316,7 +325,11 @@ fn found_offsets(response: ListOffsetsResponse) -> Vec<(TopicPartition, (i16, Fo
                 timestamp: non_negative(result.timestamp),
                 leader_epoch: result.leader_epoch,
             };
-            (result.partition_index, (result.error_code, found))
+            let entry = PartitionResponse {
+                error_code: result.error_code,
+                value: found,
+            };
+            (result.partition_index, entry)
         })
     });
     results.collect()

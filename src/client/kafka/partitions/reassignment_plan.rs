@@ -196,15 +196,7 @@ fn alternate_racks(brokers: &[Node]) -> Vec<&Node> {
 /// replicas   [1,2]  [2,3]  [3,1]  [1,3]  [2,1]  [3,2]
 /// ```
 fn place(ring: &[&Node], turn: usize, factor: usize) -> Vec<i32> {
-    // The first candidate becomes the leader. `max(1)` avoids a division by zero without brokers.
-    let mut candidates: Vec<&Node> = ring.to_vec();
-    candidates.rotate_left(turn % ring.len().max(1));
-    if let Some((_, followers)) = candidates.split_first_mut()
-        && !followers.is_empty()
-    {
-        let round = turn / ring.len();
-        followers.rotate_left(round % followers.len());
-    }
+    let mut candidates = candidates_in_order(ring, turn);
 
     // Each replica goes to the first candidate among those whose rack has the fewest replicas.
     let mut chosen: Vec<&Node> = Vec::with_capacity(factor);
@@ -226,6 +218,25 @@ fn place(ring: &[&Node], turn: usize, factor: usize) -> Vec<i32> {
     }
 
     chosen.iter().map(|node| node.id).collect()
+}
+
+/// Returns the brokers in the order of preference for the partition at position `turn`: its leader,
+/// and then the possible followers.
+fn candidates_in_order<'a>(ring: &[&'a Node], turn: usize) -> Vec<&'a Node> {
+    let mut candidates = ring.to_vec();
+    if ring.len() < 2 {
+        return candidates;
+    }
+
+    let leader_position = turn % ring.len();
+    candidates.rotate_left(leader_position);
+
+    let full_passes = turn / ring.len();
+    let followers = &mut candidates[1..];
+    let follower_shift = full_passes % followers.len();
+    followers.rotate_left(follower_shift);
+
+    candidates
 }
 
 #[cfg(test)]

@@ -18,6 +18,10 @@
 //! The task's `Progress` holds the producer id, the epoch and the sequence number after the last
 //! acknowledged record. To *complete* a batch is to report its result to the caller, together with
 //! its *contexts*: the values that the caller has passed, one for each record.
+//!
+//! Three layers put a batch on the network. `send_with_retries` repeats `send_once`, which looks up
+//! the leader and waits for the response. Below that, `submit` only hands the batch to the task of
+//! the leader's broker. The pipeline calls `submit` directly.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -39,11 +43,11 @@ use crate::{ApiError, ClientError};
 const BATCHES_IN_FLIGHT_MAX: usize = 5;
 
 /// The bytes of a batch, or the error of its compression.
-type Encoded = Result<Bytes, ApiError>;
+type EncodeResult = Result<Bytes, ApiError>;
 
 /// An encoded batch with its producer id and sequence.
-struct Built<T> {
-    records: Encoded,
+struct EncodedBatch<T> {
+    records: EncodeResult,
     /// Size before compression.
     size_bytes: usize,
     /// One for each record, so the length is also the record count.
@@ -55,7 +59,20 @@ struct Built<T> {
 }
 
 /// Batches that wait for the response to their first attempt, oldest first.
-type InFlight<T> = VecDeque<(Built<T>, Response)>;
+type InFlight<T> = VecDeque<(EncodedBatch<T>, Response)>;
+
+/// A batch that the leader has written.
+struct AcknowledgedBatch<T> {
+    batch: EncodedBatch<T>,
+    base_offset: i64,
+}
+
+/// A pipelined batch whose first attempt has ended.
+struct AttemptedBatch<T> {
+    batch: EncodedBatch<T>,
+    /// `None` if the leader has not acknowledged the batch.
+    base_offset: Option<i64>,
+}
 
 /// Task that sends the batches of a partition.
 pub(super) struct Delivery<T> {
@@ -117,7 +134,10 @@ impl<T: Send + 'static> Delivery<T> {
             .send_with_retries(&batch.records, batch.created, progress)
             .await;
         match result {
-            Ok(offset) => self.pipeline(batch, offset, progress).await,
+            Ok(base_offset) => {
+                let acknowledged = AcknowledgedBatch { batch, base_offset };
+                self.pipeline(acknowledged, progress).await;
+            }
             Err(error) => {
                 let rebuilt = self.rebuild_or_fail(batch, error, progress);
                 self.partition.push_front(rebuilt);
@@ -125,30 +145,83 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Completes the batch that was acknowledged at `offset`, and keeps further batches in flight.
+    /// Admits the batch that `deliver` sends alone, and selects its producer id.
+    async fn prepare(&self, created: Instant, progress: &mut Progress) -> Result<(), ClientError> {
+        self.admit(created)?;
+        self.select_producer_id(progress).await
+    }
+
+    /// Admits a batch for sending, and registers it with the transaction. Fails if the batch has
+    /// expired or the transaction has failed.
+    fn admit(&self, created: Instant) -> Result<(), ClientError> {
+        let limit = self.core.settings.delivery_timeout;
+        // Without this check, all batches in the queue would wait for an unreachable leader, one
+        // after another. A zero limit only disables retries, and does not expire batches.
+        if !limit.is_zero() && created.elapsed() >= limit {
+            let why = "The records were not sent within delivery.timeout.ms.";
+            return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(why)).into());
+        }
+
+        if self.core.is_transactional() {
+            self.core.transactions.register_batch()?;
+        }
+        Ok(())
+    }
+
+    /// Sets the producer id and epoch for the next batch. If either changes, the sequence numbers
+    /// start again at 0.
+    async fn select_producer_id(&self, progress: &mut Progress) -> Result<(), ClientError> {
+        let core = &self.core;
+        if !core.settings.is_idempotent {
+            return Ok(());
+        }
+
+        let current = if core.is_transactional() {
+            // The call returns the id and epoch of the open transaction. Registering a batch again
+            // after `admit` changes nothing.
+            core.transactions.register_batch()?
+        } else if progress.producer == ProducerIdentity::NONE {
+            // A failed batch has left the sequence number of this partition unknown, so the
+            // partition gets a new producer id. The other partitions keep their id and sequence
+            // numbers.
+            core.init_producer_id(ProducerIdentity::NONE).await?
+        } else {
+            progress.producer
+        };
+
+        if current != progress.producer {
+            progress.producer = current;
+            progress.next_sequence = 0;
+        }
+        Ok(())
+    }
+
+    /// Keeps further batches in flight after the first one was acknowledged. Each pass of the loop
+    /// refills the pipeline, completes one batch, and waits for the next acknowledgement.
+    ///
     /// Returns when no batch is in flight, or after the recovery from a failed batch.
-    async fn pipeline(&self, mut acknowledged: Built<T>, mut offset: i64, progress: &mut Progress) {
+    async fn pipeline(&self, mut acknowledged: AcknowledgedBatch<T>, progress: &mut Progress) {
         let mut in_flight = InFlight::new();
         loop {
-            progress.advance(acknowledged.contexts.len());
+            let AcknowledgedBatch { batch, base_offset } = acknowledged;
+            progress.advance(batch.contexts.len());
 
             // The next batches are sent before this batch is completed. In the other order, the
             // completion could end a flush, and the caller could commit and begin a transaction
             // with a new producer epoch. This task would then send the records of the new
             // transaction with the old epoch in `progress`.
-            self.send_ready(&mut in_flight, *progress).await;
-            self.complete(acknowledged.contexts, acknowledged.memory_bytes, Ok(offset));
+            self.fill_pipeline(&mut in_flight, *progress).await;
+            self.complete(batch.contexts, batch.memory_bytes, Ok(base_offset));
 
             let Some((batch, response)) = in_flight.pop_front() else {
                 return;
             };
             // The error is dropped, because `recover` resends the batch and handles the result of
             // that attempt.
-            let Ok(next_offset) = response.offset().await else {
+            let Ok(base_offset) = response.offset().await else {
                 return self.recover(batch, in_flight, progress).await;
             };
-            acknowledged = batch;
-            offset = next_offset;
+            acknowledged = AcknowledgedBatch { batch, base_offset };
         }
     }
 
@@ -157,7 +230,7 @@ impl<T: Send + 'static> Delivery<T> {
     ///
     /// `next` is a copy of the task's progress, which only counts acknowledged records. The new
     /// batches get the sequence numbers after the records that are already in flight.
-    async fn send_ready(&self, in_flight: &mut InFlight<T>, mut next: Progress) {
+    async fn fill_pipeline(&self, in_flight: &mut InFlight<T>, mut next: Progress) {
         let settings = &self.core.settings;
         // Pipelining is only safe if `recover` can send a failed batch again without a duplicate.
         let may_retry = settings.is_idempotent && !settings.delivery_timeout.is_zero();
@@ -206,39 +279,50 @@ impl<T: Send + 'static> Delivery<T> {
     /// The acknowledgement of a later batch does not prove that an earlier one is written, because
     /// a leader without state for the producer accepts a gap. As with the Java producer, records
     /// may therefore be written twice after OUT_OF_ORDER_SEQUENCE_NUMBER.
-    async fn recover(&self, failed: Built<T>, in_flight: InFlight<T>, progress: &mut Progress) {
+    async fn recover(
+        &self,
+        failed: EncodedBatch<T>,
+        in_flight: InFlight<T>,
+        progress: &mut Progress,
+    ) {
         // The failure may be due to a leader change, so the next attempt looks up the leader.
         self.partition.set_leader(None);
 
-        // Wait for all responses first, so that no batch is in flight during the retries. The
-        // offset is `None` for a batch that was not acknowledged.
-        let mut batches = vec![(failed, None)];
+        // Wait for all responses first, so that no batch is in flight during the retries.
+        let mut attempts = vec![AttemptedBatch {
+            batch: failed,
+            base_offset: None,
+        }];
         for (batch, response) in in_flight {
-            let offset = response.offset().await.ok();
-            batches.push((batch, offset));
+            let base_offset = response.offset().await.ok();
+            attempts.push(AttemptedBatch { batch, base_offset });
         }
 
-        let mut rebuilt = Vec::new();
-        for (batch, acknowledged_offset) in batches {
+        let mut remaining = attempts.into_iter();
+        while let Some(attempt) = remaining.next() {
+            let mut rebuilt = self.recover_batch(attempt, progress).await;
             if rebuilt.is_empty() {
-                rebuilt = self.settle(batch, acknowledged_offset, progress).await;
-            } else {
-                rebuilt.extend(self.rebuild_successor(batch));
+                continue;
             }
-        }
 
-        self.partition.push_front(rebuilt);
+            // The rebuilt batch returns to the queue, so all later batches must follow it there.
+            for successor in remaining {
+                rebuilt.extend(self.rebuild_successor(successor.batch));
+            }
+            self.partition.push_front(rebuilt);
+            return;
+        }
     }
 
     /// Completes a batch during the recovery, and first resends it if it was not acknowledged.
     /// Returns the batches that replace it if it has to be rebuilt instead.
-    async fn settle(
+    async fn recover_batch(
         &self,
-        batch: Built<T>,
-        acknowledged_offset: Option<i64>,
+        attempt: AttemptedBatch<T>,
         progress: &mut Progress,
     ) -> Vec<Batch<T>> {
-        let result = match acknowledged_offset {
+        let AttemptedBatch { batch, base_offset } = attempt;
+        let result = match base_offset {
             // A written batch succeeds, even if it has expired meanwhile.
             Some(offset) => Ok(offset),
             None => self.resend(&batch.records, batch.created, progress).await,
@@ -257,7 +341,7 @@ impl<T: Send + 'static> Delivery<T> {
     /// Sends a batch again with its original sequence number, and returns its base offset.
     async fn resend(
         &self,
-        records: &Encoded,
+        records: &EncodeResult,
         created: Instant,
         progress: &mut Progress,
     ) -> Result<i64, ClientError> {
@@ -269,7 +353,7 @@ impl<T: Send + 'static> Delivery<T> {
     /// otherwise completes it with the error.
     fn rebuild_or_fail(
         &self,
-        batch: Built<T>,
+        batch: EncodedBatch<T>,
         error: ClientError,
         progress: &mut Progress,
     ) -> Vec<Batch<T>> {
@@ -292,7 +376,7 @@ impl<T: Send + 'static> Delivery<T> {
 
     /// Returns the number of batches into which a rejected batch is rebuilt, or `None` if a retry
     /// cannot succeed.
-    fn parts_for_retry(&self, batch: &Built<T>, error: &ClientError) -> Option<usize> {
+    fn parts_for_retry(&self, batch: &EncodedBatch<T>, error: &ClientError) -> Option<usize> {
         match error.code()? {
             // Halve the batch. A half that is still too large is split again; a single record
             // cannot be. If the halves have expired, `admit` fails them.
@@ -313,9 +397,10 @@ impl<T: Send + 'static> Delivery<T> {
     /// Rebuilds a batch that follows a rebuilt one, even if the leader has acknowledged it. An
     /// expired batch fails instead.
     ///
-    /// This is also safe in a transaction. There, the earlier batch was too large, and its parts
-    /// fill the gap in the sequence numbers.
-    fn rebuild_successor(&self, batch: Built<T>) -> Vec<Batch<T>> {
+    /// A transactional producer keeps its producer id, and only rebuilds a batch that was too
+    /// large. The parts of that batch use up the same sequence numbers as the original, so this
+    /// batch gets its original sequence number again.
+    fn rebuild_successor(&self, batch: EncodedBatch<T>) -> Vec<Batch<T>> {
         if self.has_time_left(&batch)
             && let Some(records) = decode(&batch.records)
         {
@@ -328,7 +413,7 @@ impl<T: Send + 'static> Delivery<T> {
     }
 
     /// Returns whether `delivery.timeout.ms` allows another attempt.
-    fn has_time_left(&self, batch: &Built<T>) -> bool {
+    fn has_time_left(&self, batch: &EncodedBatch<T>) -> bool {
         batch.created.elapsed() < self.core.settings.delivery_timeout
     }
 
@@ -347,25 +432,8 @@ impl<T: Send + 'static> Delivery<T> {
         self.core.complete(completed, memory_bytes);
     }
 
-    /// Admits a batch for sending, and registers it with the transaction. Fails if the batch has
-    /// expired or the transaction has failed.
-    fn admit(&self, created: Instant) -> Result<(), ClientError> {
-        let limit = self.core.settings.delivery_timeout;
-        // Without this check, all batches in the queue would wait for an unreachable leader, one
-        // after another. A zero limit only disables retries, and does not expire batches.
-        if !limit.is_zero() && created.elapsed() >= limit {
-            let why = "The records were not sent within delivery.timeout.ms.";
-            return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(why)).into());
-        }
-
-        if self.core.is_transactional() {
-            self.core.transactions.register_batch()?;
-        }
-        Ok(())
-    }
-
     /// Encodes and compresses a batch with the producer id and the sequence number in `progress`.
-    async fn build(&self, batch: Batch<T>, progress: Progress) -> Built<T> {
+    async fn build(&self, batch: Batch<T>, progress: Progress) -> EncodedBatch<T> {
         let Batch {
             mut builder,
             contexts,
@@ -392,7 +460,7 @@ impl<T: Send + 'static> Delivery<T> {
             })
         };
 
-        Built {
+        EncodedBatch {
             records,
             size_bytes,
             contexts,
@@ -404,7 +472,7 @@ impl<T: Send + 'static> Delivery<T> {
     /// Sends a batch until the leader acknowledges it. Returns its base offset.
     async fn send_with_retries(
         &self,
-        records: &Encoded,
+        records: &EncodeResult,
         created: Instant,
         progress: &mut Progress,
     ) -> Result<i64, ClientError> {
@@ -415,7 +483,7 @@ impl<T: Send + 'static> Delivery<T> {
             .saturating_sub(created.elapsed());
         let mut retries = Retries::new(time_left);
         loop {
-            let result = self.attempt(records, progress).await;
+            let result = self.send_once(records, progress).await;
 
             // Keep the broker's error, so that `Producer::retry_reason` can tell why records are
             // delayed.
@@ -432,42 +500,10 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Admits a batch created at `created`, and selects its producer id.
-    async fn prepare(&self, created: Instant, progress: &mut Progress) -> Result<(), ClientError> {
-        self.admit(created)?;
-        self.select_producer_id(progress).await
-    }
-
-    /// Sets the producer id and epoch for the next batch. If either changes, the sequence numbers
-    /// start again at 0.
-    async fn select_producer_id(&self, progress: &mut Progress) -> Result<(), ClientError> {
-        let core = &self.core;
-        if !core.settings.is_idempotent {
-            return Ok(());
-        }
-
-        let current = if core.is_transactional() {
-            core.transactions.register_batch()?
-        } else if progress.producer == ProducerIdentity::NONE {
-            // A failed batch has left the sequence number of this partition unknown, so the
-            // partition gets a new producer id. The other partitions keep their id and sequence
-            // numbers.
-            core.init_producer_id(ProducerIdentity::NONE).await?
-        } else {
-            progress.producer
-        };
-
-        if current != progress.producer {
-            progress.producer = current;
-            progress.next_sequence = 0;
-        }
-        Ok(())
-    }
-
     /// Sends a batch once and returns its base offset.
-    async fn attempt(
+    async fn send_once(
         &self,
-        records: &Encoded,
+        records: &EncodeResult,
         progress: &mut Progress,
     ) -> Result<i64, ClientError> {
         let core = &self.core;
@@ -508,7 +544,7 @@ impl<T: Send + 'static> Delivery<T> {
     }
 
     /// Passes a batch to the sender of its leader.
-    async fn submit(&self, leader: i32, records: &Encoded) -> Response {
+    async fn submit(&self, leader: i32, records: &EncodeResult) -> Response {
         let records = match records {
             Ok(records) => records,
             Err(error) => return Response::Failed(error.clone().into()),
@@ -524,7 +560,7 @@ impl<T: Send + 'static> Delivery<T> {
     /// Distributes the records of a rejected batch over `parts` new batches for a retry.
     fn rebuild(
         &self,
-        rejected: Built<T>,
+        rejected: EncodedBatch<T>,
         records: &[batch::Record],
         parts: usize,
     ) -> Vec<Batch<T>> {
@@ -570,7 +606,7 @@ fn append_decoded(builder: &mut BatchBuilder, record: &batch::Record) {
 }
 
 /// Decodes the records of a batch that this producer has built.
-fn decode(encoded: &Encoded) -> Option<Vec<batch::Record>> {
+fn decode(encoded: &EncodeResult) -> Option<Vec<batch::Record>> {
     let bytes = encoded.as_ref().ok()?;
     // The batch is the producer's own, so its decompressed size needs no limit.
     let records = batch::records(bytes, usize::MAX).ok()?;
@@ -618,7 +654,11 @@ mod tests {
         (delivery, offsets)
     }
 
-    async fn build(delivery: &Delivery<()>, records: usize, progress: Progress) -> Built<()> {
+    async fn build(
+        delivery: &Delivery<()>,
+        records: usize,
+        progress: Progress,
+    ) -> EncodedBatch<()> {
         let mut batch = Batch::new(delivery.core.batch_options(), Instant::now());
         for _ in 0..records {
             batch.builder.append(crate::time::now_ms(), None, None, &[]);

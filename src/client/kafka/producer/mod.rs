@@ -45,7 +45,7 @@ use crate::{ApiError, Client, ClientError};
 use delivery::Delivery;
 use destination::{Destination, keep_current};
 use partitioner::{StickyPartition, partition_of_key};
-use queue::Partition;
+use queue::{Partition, TaskState};
 use sender::Senders;
 pub use settings::ProducerSettings;
 use transactions::Transactions;
@@ -119,24 +119,24 @@ struct Core<T> {
     linger_ended: Notify,
     /// Number of callers that wait for a flush or for free memory. While there is such a caller,
     /// batches do not wait for `linger.ms`.
-    waiting: AtomicUsize,
+    flushing_callers: AtomicUsize,
 
     /// See [`Producer::retry_reason`].
     retry_reason: Mutex<Option<ApiError>>,
 }
 
-/// Guard that counts a caller in [`Core::waiting`], so that the count is also decremented if its
-/// future is dropped.
-struct Waiting<'a>(&'a AtomicUsize);
+/// Guard that counts a caller in [`Core::flushing_callers`], so that the count is also decremented
+/// if its future is dropped.
+struct FlushGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Waiting<'a> {
+impl<'a> FlushGuard<'a> {
     fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::SeqCst);
         Self(count)
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::SeqCst);
     }
@@ -158,7 +158,7 @@ impl<T: Send + 'static> Producer<T> {
             buffered_bytes: AtomicUsize::new(0),
             memory_freed: Notify::new(),
             linger_ended: Notify::new(),
-            waiting: AtomicUsize::new(0),
+            flushing_callers: AtomicUsize::new(0),
             retry_reason: Mutex::new(None),
         });
 
@@ -221,13 +221,13 @@ impl<T> Core<T> {
 
     /// Returns whether batches are sent without waiting for `linger.ms`.
     fn is_flushing(&self) -> bool {
-        self.waiting.load(Ordering::SeqCst) > 0
+        self.flushing_callers.load(Ordering::SeqCst) > 0
     }
 
     /// Waits until `is_reached` accepts the number of buffered bytes. Meanwhile, batches are sent
     /// without lingering.
     async fn until_buffered(&self, is_reached: impl Fn(usize) -> bool) {
-        let _waiting = Waiting::new(&self.waiting);
+        let _flushing = FlushGuard::new(&self.flushing_callers);
         self.linger_ended.notify_waiters();
 
         while !is_reached(self.buffered_bytes.load(Ordering::SeqCst)) {
@@ -281,19 +281,23 @@ impl<T: Send + 'static> TopicWriter<T> {
 
         self.core.buffered_bytes.fetch_add(bytes, Ordering::SeqCst);
         let options = self.core.batch_options();
-        let idle_progress = partition.push(options, &record, bytes, context);
+        match partition.push(options, &record, bytes, context) {
+            TaskState::MustStart(progress) => {
+                let delivery = Delivery {
+                    core: self.core.clone(),
+                    topic: self.topic.clone(),
+                    partition,
+                };
+                tokio::spawn(delivery.run(progress));
+            }
+            TaskState::Running => self.end_linger_if_full(&partition),
+        }
+    }
 
-        // `push` returns the partition's saved producer id and sequence number only if the
-        // partition has no running task. This call must then start one.
-        if let Some(progress) = idle_progress {
-            let delivery = Delivery {
-                core: self.core.clone(),
-                topic: self.topic.clone(),
-                partition,
-            };
-            tokio::spawn(delivery.run(progress));
-        } else if !self.core.settings.linger.is_zero() && partition.open_since().is_none() {
-            // The first batch is full, so the running task can stop lingering.
+    /// Wakes the task of a partition if it may be lingering although its first batch is full.
+    fn end_linger_if_full(&self, partition: &Partition<T>) {
+        let may_linger = !self.core.settings.linger.is_zero();
+        if may_linger && partition.open_since().is_none() {
             self.core.linger_ended.notify_waiters();
         }
     }

@@ -43,8 +43,9 @@ impl Progress {
     /// Updates the state after a batch has failed. The batch may have been written, so the next
     /// sequence number is unknown, and the partition needs a new producer id.
     ///
-    /// A transactional producer keeps its id and sequence number. Its transaction only continues if
-    /// the leader rejected the batch as too large, and the next transaction has a new epoch.
+    /// A transactional producer cannot change its id, and does not need to. If the batch was too
+    /// large, it was not written, so the sequence number is still valid. Any other failure leads to
+    /// an abort, after which the sequence numbers start again with a new epoch.
     pub fn fail(&mut self, is_transactional: bool) {
         if !is_transactional {
             self.producer = ProducerIdentity::NONE;
@@ -86,12 +87,20 @@ pub(super) struct Partition<T> {
     queue: Mutex<Queue<T>>,
 }
 
+/// State of the delivery task of a partition after a record was queued.
+pub(super) enum TaskState {
+    /// The running task will send the record.
+    Running,
+    /// No task is running. The caller must start one with this progress.
+    MustStart(Progress),
+}
+
 struct Queue<T> {
     batches: VecDeque<Batch<T>>,
     /// `batch.size`, or less after the leader has rejected a batch as too large.
     batch_bytes_max: usize,
-    /// Saved state of the delivery task. `None` while the task is running.
-    idle: Option<Progress>,
+    /// Progress of the last delivery task, for the next one. `None` while a task is running.
+    saved_progress: Option<Progress>,
 }
 
 impl<T> Partition<T> {
@@ -102,7 +111,7 @@ impl<T> Partition<T> {
             queue: Mutex::new(Queue {
                 batches: VecDeque::new(),
                 batch_bytes_max,
-                idle: Some(progress),
+                saved_progress: Some(progress),
             }),
         }
     }
@@ -121,16 +130,13 @@ impl<T> Partition<T> {
 
     /// Appends a record to the last batch, or to a new batch if the record does not fit. `bytes` is
     /// the maximum size of the encoded record. A new batch accepts a record of any size.
-    ///
-    /// Returns the saved progress if no delivery task is running. The caller must then start a task
-    /// with that progress.
     pub fn push(
         &self,
         options: BatchOptions,
         record: &Record<'_>,
         bytes: usize,
         context: T,
-    ) -> Option<Progress> {
+    ) -> TaskState {
         let mut queue = self.queue.lock();
 
         let bytes_max = queue.batch_bytes_max;
@@ -148,7 +154,10 @@ impl<T> Partition<T> {
             batch.memory_bytes += bytes;
         }
 
-        queue.idle.take()
+        match queue.saved_progress.take() {
+            Some(progress) => TaskState::MustStart(progress),
+            None => TaskState::Running,
+        }
     }
 
     /// Removes the first batch. If the queue is empty, saves `progress` for the next delivery task;
@@ -157,7 +166,7 @@ impl<T> Partition<T> {
         let mut queue = self.queue.lock();
         let batch = queue.batches.pop_front();
         if batch.is_none() {
-            queue.idle = Some(progress);
+            queue.saved_progress = Some(progress);
         }
         batch
     }

@@ -132,6 +132,9 @@ struct Sender {
 impl Sender {
     /// Sends the submitted batches until the producer is dropped.
     async fn run(self, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
+        // `max.request.size` limits a request as well as a single record.
+        let request_bytes_max = self.settings.record_bytes_max;
+
         let mut queue = Vec::new();
         let mut in_flight = FuturesUnordered::new();
         loop {
@@ -140,7 +143,7 @@ impl Sender {
             }
 
             while !queue.is_empty() && in_flight.len() < self.settings.in_flight_max {
-                let batches = take_batches(&mut queue, self.settings.record_bytes_max);
+                let batches = take_batches(&mut queue, request_bytes_max);
                 in_flight.push(self.send(batches));
             }
 
@@ -241,7 +244,8 @@ impl Selection {
         // A partition counts as seen even if its oldest batch does not fit. Otherwise a smaller,
         // later batch of the partition could overtake that batch.
         let is_oldest = self.seen_partitions.insert(batch.partition.clone());
-        let fits = self.bytes == 0 || self.bytes + batch.size_bytes() <= self.bytes_max;
+        let is_request_empty = self.bytes == 0;
+        let fits = is_request_empty || self.bytes + batch.size_bytes() <= self.bytes_max;
         if !is_oldest || !fits {
             return false;
         }
@@ -304,16 +308,16 @@ fn base_offset(partition: &PartitionProduceResponse) -> Result<i64, ClientError>
 
 /// Reports the error of a request for all its batches.
 fn fail(batches: Vec<Submitted>, error: ClientError) {
-    // `clone_error` loses details of some errors, so the first batch gets the original. That
-    // batch is completed last, because the copies are made from the original.
     let mut batches = batches.into_iter();
-    let first = batches.next();
-    for batch in batches {
-        let _ = batch.response_sender.send(Err(clone_error(&error)));
+    let Some(first) = batches.next() else {
+        return;
+    };
+
+    // Only one batch can get the original error. The others get copies, which may lack details.
+    for other in batches {
+        let _ = other.response_sender.send(Err(clone_error(&error)));
     }
-    if let Some(first) = first {
-        let _ = first.response_sender.send(Err(error));
-    }
+    let _ = first.response_sender.send(Err(error));
 }
 
 /// Clones the error of a request. TLS, SASL and encoding errors cannot be cloned, so only their

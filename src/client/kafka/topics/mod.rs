@@ -20,6 +20,7 @@ use kafka_protocol::messages::{
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_peers::PeerError;
 
+use crate::cluster::Retries;
 use crate::{ApiError, Client, ClientError, check, non_negative, text};
 
 /// Result for each topic of a request.
@@ -132,21 +133,22 @@ impl Client {
 
     /// Returns a topic. An unknown topic is an error.
     pub async fn topic(&self, name: &str) -> Result<Topic, ClientError> {
-        // `retry` treats UNKNOWN_TOPIC_OR_PARTITION as retriable, so a misspelled name would only
-        // fail after the API timeout. The attempt returns this error as `Ok(Err(..))` instead,
-        // which ends the retries.
-        let attempt = || async {
-            match self.topics(&[name]).await?.pop() {
-                Some((_, Ok(topic))) => Ok(Ok(topic)),
-                Some((_, Err(error))) if error.code == ErrorCode::UnknownTopicOrPartition => {
-                    Ok(Err(error))
-                }
-                Some((_, Err(error))) => Err(error.into()),
-                None => Ok(Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, None))),
-            }
-        };
-        let topic = self.retry(attempt).await?;
-        Ok(topic?)
+        let mut retries = Retries::new(self.settings().api_timeout);
+        loop {
+            let error = match self.topics(&[name]).await {
+                Ok(topics) => match only_topic(topics) {
+                    Ok(topic) => return Ok(topic),
+                    // This code is normally retriable, but a misspelled name would then only fail
+                    // after the API timeout.
+                    Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {
+                        return Err(error.into());
+                    }
+                    Err(error) => ClientError::from(error),
+                },
+                Err(error) => error,
+            };
+            self.prepare_retry(&mut retries, error).await?;
+        }
     }
 
     /// Returns the given topics with their names, or an error for each one that cannot be
@@ -221,6 +223,14 @@ impl Client {
     }
 }
 
+/// Returns the result of a request for one topic. A topic that the response omits is unknown.
+fn only_topic(mut topics: TopicResults<Topic>) -> Result<Topic, ApiError> {
+    match topics.pop() {
+        Some((_, topic)) => topic,
+        None => Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, None)),
+    }
+}
+
 /// Appends a topic of a DescribeTopicPartitions response. If it continues the last topic of the
 /// previous response, only its partitions are added.
 fn append_topic(topics: &mut TopicResults<Topic>, name: String, topic: Result<Topic, ApiError>) {
@@ -235,8 +245,11 @@ fn append_topic(topics: &mut TopicResults<Topic>, name: String, topic: Result<To
     }
 }
 
-/// Converts a topic in a response. Metadata and DescribeTopicPartitions have the same fields; only
-/// the latter has the eligible leader replicas, which `$elr` returns for a partition.
+/// Converts a topic in a Metadata or DescribeTopicPartitions response to its name and its result.
+/// This is a macro because the two responses have the same fields, but in unrelated types.
+///
+/// Only DescribeTopicPartitions has the eligible leader replicas. `$elr` is therefore a closure
+/// that returns `(elr, last_known_elr)` for a partition of the response.
 macro_rules! topic {
     ($topic:expr, $elr:expr) => {{
         let name = $topic.name.map(|name| name.to_string()).unwrap_or_default();
@@ -270,7 +283,8 @@ macro_rules! topic {
 }
 
 fn metadata_topic(topic: MetadataResponseTopic) -> (String, Result<Topic, ApiError>) {
-    topic!(topic, |_: &MetadataResponsePartition| (None, None))
+    let without_elr = |_: &MetadataResponsePartition| (None, None);
+    topic!(topic, without_elr)
 }
 
 fn described_topic(

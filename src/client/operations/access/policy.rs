@@ -80,8 +80,8 @@ impl Question {
         })
     }
 
-    /// Like [`Self::new`], for a resource that matches `pattern`. For a prefix or `*`, no narrower
-    /// pattern matches it.
+    /// Like [`Self::new`], for a resource that stands for all resources of `pattern`. An ACL only
+    /// applies to that resource if it covers the whole pattern.
     pub fn for_pattern(
         principal: String,
         host: Option<IpAddr>,
@@ -154,34 +154,21 @@ impl Policy {
     /// Returns the decision with the ACLs that cause it. Finds them by running the authorizer on
     /// each ACL alone.
     pub fn explain(&self, question: &Question) -> Answer {
-        let decide_with =
-            |acls: &[authorizer::Acl<'_>]| question.decide(&Acls::new(self.settings.clone(), acls));
-        let is_by_acl =
-            |decision| matches!(decision, Decision::AllowedByAcl | Decision::DeniedByAcl);
-
         let decision = self.decide(question);
-        let without_acls = decide_with(&[]);
+        let without_acls = self.decide_with(question, &[]);
 
         let mut acls = Vec::new();
         let mut other_hosts = Vec::new();
         for acl in &self.acls {
             let converted = to_authorizer_acl(acl);
-            let alone = decide_with(&[converted]);
+            let alone = self.decide_with(question, &[converted]);
+
             // An ACL is a cause if it alone leads to the same decision, and that decision differs
             // from the one without any ACLs.
             if alone == decision && alone != without_acls {
                 acls.push(acl.clone());
             }
-
-            // Only the host keeps an ACL from applying if the same ACL for all hosts would apply.
-            let for_all_hosts = authorizer::Acl {
-                host: ANY_HOST,
-                ..converted
-            };
-            let is_for_other_host = converted != for_all_hosts
-                && !is_by_acl(alone)
-                && is_by_acl(decide_with(&[for_all_hosts]));
-            if is_for_other_host {
+            if !is_by_acl(alone) && self.would_apply_to_any_host(question, converted) {
                 other_hosts.push(acl.clone());
             }
         }
@@ -193,12 +180,35 @@ impl Policy {
         }
     }
 
+    /// Returns whether an ACL for specific hosts would decide the question if it were for all
+    /// hosts.
+    fn would_apply_to_any_host(&self, question: &Question, acl: authorizer::Acl<'_>) -> bool {
+        if acl.host == ANY_HOST {
+            return false;
+        }
+        let for_all_hosts = authorizer::Acl {
+            host: ANY_HOST,
+            ..acl
+        };
+        is_by_acl(self.decide_with(question, &[for_all_hosts]))
+    }
+
+    /// Returns the decision that the authorizer would make if the cluster had only these ACLs.
+    fn decide_with(&self, question: &Question, acls: &[authorizer::Acl<'_>]) -> Decision {
+        question.decide(&Acls::new(self.settings.clone(), acls))
+    }
+
     /// Returns whether `allow.everyone.if.no.acl.found` opens the resources of this pattern to all
     /// users.
     pub fn is_open(&self, pattern: &ResourcePattern) -> bool {
         let question = Question::for_pattern(String::new(), None, Operation::Describe, pattern);
         question.is_ok_and(|question| self.decide(&question) == Decision::AllowedWithoutAcl)
     }
+}
+
+/// Returns whether a matching ACL has caused the decision.
+fn is_by_acl(decision: Decision) -> bool {
+    matches!(decision, Decision::AllowedByAcl | Decision::DeniedByAcl)
 }
 
 fn to_authorizer_acl(Acl { resource, entry }: &Acl) -> authorizer::Acl<'_> {

@@ -1,8 +1,13 @@
-//! Distinguishes the completion of a request to even out the brokers from its cancellation.
+//! Determines whether a balancing request has ended because it was completed or cancelled.
 //!
 //! The balancer stores a request as a *directive*, a dynamic broker config. Both outcomes only
 //! delete that config, so a command that waits for the request has to infer which one has occurred.
-//! It compares later plans with the *preview*, the plan from before the submission.
+//!
+//! After the request has ended, the command plans it again. Moves in that new plan do not prove a
+//! cancellation, because the load changes, and a request copies each partition at most once. The
+//! request only counts as cancelled if one of these moves was *left undone*: it was already in the
+//! *preview*, the plan from before the submission, and it was still outstanding when the request
+//! was last seen.
 
 use std::collections::BTreeSet;
 
@@ -47,6 +52,8 @@ impl Completion {
             .goals
             .iter()
             .any(|goal| goal.is_requested(cluster));
+        // Otherwise the plan would be incomplete: it omits the moves of a request that has ended,
+        // and the moves that are blocked.
         if is_open && status.plan.blocked.is_empty() {
             let running = status.running.iter().map(|running| Origin {
                 topic: running.topic.clone(),
@@ -61,11 +68,6 @@ impl Completion {
 
     /// Fails if the request was cancelled rather than completed. Call this after
     /// [`Stage::Complete`].
-    ///
-    /// The check plans the request again. The new plan can have moves even after a completion,
-    /// because the load changes, and a request copies each partition at most once. A move therefore
-    /// indicates a cancellation only if it is in all three of the original preview, the last plan
-    /// before the directive disappeared, and the new plan.
     pub async fn check(&self, end: &Progress) -> Result<(), OperationError> {
         let is_balancing =
             |goal: &Goal| matches!(goal, Goal::Balance | Goal::BalanceLeaders | Goal::Fill(_));
@@ -75,14 +77,19 @@ impl Completion {
         }
 
         let new_preview = self.request.preview(&end.observation.cluster).await?;
-        let was_cancelled = origins(&new_preview.plan)
-            .any(|origin| self.previewed.contains(&origin) && self.last_seen.contains(&origin));
+        let was_cancelled = origins(&new_preview.plan).any(|origin| self.was_left_undone(&origin));
         if was_cancelled {
             let why = "the request was cancelled before its moves were complete. Show the rest \
                        with: ottla balance plan";
             return Err(OperationError::Failed(why.to_owned()));
         }
         Ok(())
+    }
+
+    /// Returns whether a move was outstanding both in the preview and when the request was last
+    /// seen.
+    fn was_left_undone(&self, origin: &Origin) -> bool {
+        self.previewed.contains(origin) && self.last_seen.contains(origin)
     }
 }
 

@@ -74,13 +74,24 @@ pub async fn cancel_drain(
         return Ok(());
     }
 
-    // A round that began before the deletion may start more moves. It has ended once the cordons
-    // are removed.
+    cancel_moves_of_drains(client, goals, &brokers).await
+}
+
+/// Cancels the moves off `brokers`, after the directives of their drains have been deleted.
+///
+/// One cancellation is not enough, because a round that began before the deletion may still start
+/// moves. The built-in driver removes the cordons in a later round, so this function repeats the
+/// cancellation until they are gone, or `CANCELLATION_WAIT_MAX` is over.
+async fn cancel_moves_of_drains(
+    client: &Client,
+    goals: &[Goal],
+    brokers: &[i32],
+) -> Result<(), ClientError> {
     let deadline = Instant::now() + CANCELLATION_WAIT_MAX;
     while Instant::now() < deadline {
         let observation = Observation::read(client).await?;
         let cluster = observation.cluster.clone();
-        let brokers = brokers.clone();
+        let brokers = brokers.to_vec();
         let cancellation =
             spawn_blocking(move || ottla_balancer::cancel_moves_off(&cluster, &brokers))
                 .await
@@ -89,14 +100,15 @@ pub async fn cancel_drain(
         let has_cordon = goals
             .iter()
             .any(|goal| goal.has_cordon(&observation.cluster));
-        if !cancellation.is_empty() {
-            execute(&observation, &[cancellation]).await?;
-        } else if !has_cordon || observation.driver().is_none() {
-            // Nothing is left to cancel. Without a built-in driver, waiting would not remove the
-            // cordons.
+        // Without a built-in driver, waiting would not remove the cordons.
+        let is_cleanup_pending = has_cordon && observation.driver().is_some();
+        if cancellation.is_empty() && !is_cleanup_pending {
             break;
         }
 
+        if !cancellation.is_empty() {
+            execute(&observation, &[cancellation]).await?;
+        }
         sleep(CANCELLATION_INTERVAL).await;
     }
     Ok(())

@@ -14,8 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_balancer::{Action, Balancer, Broker, Cause, Cluster, Move, Reason, Round, Status};
-use ottla_base::{ErrorCode, TopicPartition};
+use ottla_balancer::{
+    Action, Balancer, Broker, Cause, Cluster, Move, Reason, Round, Status, Topic,
+};
+use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_client::{Client, ClientError, join};
 use ottla_config::balancer::{Directive, MoveDirective};
 use ottla_tasks::spawn_blocking;
@@ -56,6 +58,17 @@ enum MoveStart {
     NotAwaited,
 }
 
+/// What a step computes.
+#[derive(Clone, Copy)]
+enum Planning {
+    /// Only the status, without actions.
+    StatusOnly,
+    /// The actions of a normal round.
+    Round,
+    /// The actions that delete all requests and cancel the moves.
+    Stop,
+}
+
 /// Runs the balancer. Its memory only improves the decisions: a new driver continues the work of
 /// the previous one.
 pub struct Driver {
@@ -68,6 +81,7 @@ pub struct Driver {
     start: Instant,
     /// Whether each broker was an Ottla broker when it last responded.
     is_ottla: BTreeMap<i32, bool>,
+    /// The directives of moves that this driver knows; see `is_move_starting`.
     move_directives: BTreeMap<MoveDirective, MoveStart>,
     next_round: Instant,
     /// The obstacles of the previous step, which are not logged again.
@@ -113,35 +127,32 @@ impl Driver {
 
         let is_driving = self.is_driving(&observation);
         if is_driving {
-            self.restrict_to_authorized(&mut observation)?;
-        } else if observation.has_no_delays() {
-            // The repair delay runs from the time at which a driver first sees a broker offline.
-            // The built-in driver has been watching for longer, and reports no wait. Without this
-            // override, the status would show a delay that is already over.
-            let cluster = Arc::make_mut(&mut observation.cluster);
-            cluster.settings.repair_delay_ms = 0;
+            self.check_authorized(&observation)?;
+            self.disable_untrusted_automation(&mut observation);
+        } else {
+            skip_elapsed_repair_delay(&mut observation);
         }
 
+        // A round is due unless it has been postponed, or could interfere with another driver.
         self.track_move_directives(&observation.cluster);
         let is_due = !self.is_move_starting() && Instant::now() >= self.next_round;
+        let planning = if !is_driving || !is_due {
+            Planning::StatusOnly
+        } else if self.role == Role::Stop {
+            Planning::Stop
+        } else {
+            Planning::Round
+        };
 
         let planning_start = Instant::now();
-        let is_round = is_driving && is_due;
-        let mut round = self.plan(&observation, is_round).await?;
+        let mut round = self.plan(&observation, planning).await?;
         let planning_time = planning_start.elapsed();
         let is_settled = is_due && round.actions.is_empty();
         if is_driving {
             self.log_blocked(&round.status);
         }
 
-        if self.role == Role::Stop && observation.has_working_driver() {
-            // The built-in driver removes the throttles, so this one only cancels.
-            round.actions = round
-                .actions
-                .into_iter()
-                .filter_map(without_cleanup)
-                .collect();
-        }
+        self.leave_cleanup_to_built_in_driver(&observation, &mut round);
         self.execute_round(&observation, &round).await?;
 
         let mut progress = Progress::new(observation, round.status, is_driving);
@@ -169,9 +180,8 @@ impl Driver {
     /// Fails if the round might execute a request whose author lacked the permission for it. The
     /// driver acts with its own principal, so the author would borrow the driver's permissions.
     ///
-    /// A command may continue with the requests that its user has confirmed. In that case, this
-    /// function removes the automation from `observation`.
-    fn restrict_to_authorized(&self, observation: &mut Observation) -> Result<(), ClientError> {
+    /// A command may continue with the requests that its user has confirmed.
+    fn check_authorized(&self, observation: &Observation) -> Result<(), ClientError> {
         // These roles execute no requests.
         if matches!(self.role, Role::Observer | Role::Stop) {
             return Ok(());
@@ -193,34 +203,49 @@ impl Driver {
             return refuse("only commands execute moves");
         }
 
-        // A command executes only the requests that its user has confirmed, and no automation.
-        let cluster = Arc::make_mut(&mut observation.cluster);
-        cluster.settings.auto.clear();
-        let mut unconfirmed = cluster.directives.difference(&self.confirmed);
-        match unconfirmed.find_map(|directive| describe_request(cluster, directive)) {
-            Some(request) => refuse(&format!(
-                "the new request \"{request}\" needs a confirmation"
-            )),
-            None => Ok(()),
+        let cluster = &observation.cluster;
+        for unconfirmed in cluster.directives.difference(&self.confirmed) {
+            if let Some(request) = describe_request(cluster, unconfirmed) {
+                return refuse(&format!(
+                    "the new request \"{request}\" needs a confirmation"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the automation from the observation of a command if the stored configs may lack
+    /// authorization. The user of a command only confirms requests.
+    fn disable_untrusted_automation(&self, observation: &mut Observation) {
+        if self.role == Role::Command && observation.distrust().is_some() {
+            let cluster = Arc::make_mut(&mut observation.cluster);
+            cluster.settings.auto.clear();
         }
     }
 
-    /// Runs the balancer on a blocking thread. Unless `is_round` is set, the result has only a
-    /// status and no actions.
+    /// Reduces a round that stops the balancer to its cancellations if a built-in driver is
+    /// working, because that driver removes the throttles.
+    fn leave_cleanup_to_built_in_driver(&self, observation: &Observation, round: &mut Round) {
+        if self.role == Role::Stop && observation.has_working_driver() {
+            let actions = std::mem::take(&mut round.actions);
+            round.actions = actions.into_iter().filter_map(without_cleanup).collect();
+        }
+    }
+
+    /// Runs the balancer on a blocking thread.
     async fn plan(
         &mut self,
         observation: &Observation,
-        is_round: bool,
+        planning: Planning,
     ) -> Result<Round, ClientError> {
         let balancer = self.balancer.clone();
         let cluster = observation.cluster.clone();
-        let role = self.role;
         let now_ms = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX);
 
-        let planned = spawn_blocking(move || match (is_round, role) {
-            (true, Role::Stop) => balancer.lock().stop(&cluster, now_ms),
-            (true, _) => balancer.lock().round(&cluster, now_ms),
-            (false, _) => Round {
+        let planned = spawn_blocking(move || match planning {
+            Planning::Stop => balancer.lock().stop(&cluster, now_ms),
+            Planning::Round => balancer.lock().round(&cluster, now_ms),
+            Planning::StatusOnly => Round {
                 status: balancer.lock().status(&cluster, now_ms),
                 ..Round::default()
             },
@@ -267,29 +292,27 @@ impl Driver {
             if broker.is_fenced {
                 // It may return with other software.
                 self.is_ottla.remove(id);
-            } else if !observation.unidentified.contains(id) {
+                continue;
+            }
+
+            let has_responded = !observation.unidentified.contains(id);
+            if has_responded {
                 self.is_ottla.insert(*id, broker.is_ottla);
-            } else if let Some(is_ottla) = self.is_ottla.get(id) {
-                broker.is_ottla = *is_ottla;
+            } else if let Some(was_ottla) = self.is_ottla.get(id) {
+                broker.is_ottla = *was_ottla;
                 observation.unidentified.remove(id);
             }
         }
     }
 
-    /// Updates `move_directives` from the observed cluster.
+    /// Updates `move_directives` from the observed cluster. The start of a move is awaited from the
+    /// first observation of its directive, until the move starts or `START_WAIT_MAX` is over.
     fn track_move_directives(&mut self, cluster: &Cluster) {
         let topics: BTreeMap<_, _> = cluster
             .topics
             .iter()
             .map(|topic| (topic.id, topic))
             .collect();
-        let has_started = |directive: &MoveDirective| {
-            let index = usize::try_from(directive.partition.partition).unwrap_or(0);
-            let topic = topics.get(&directive.partition.topic_id);
-            let partition = topic.and_then(|topic| topic.partitions.get(index));
-            // A partition that no longer exists has no move to wait for.
-            partition.is_none_or(|partition| partition.target_replicas() == directive.target)
-        };
 
         let previous = std::mem::take(&mut self.move_directives);
         for directive in &cluster.directives {
@@ -297,22 +320,16 @@ impl Driver {
                 continue;
             };
 
-            let first_seen = match previous.get(directive) {
-                None => Instant::now(),
-                Some(MoveStart::AwaitedSince(time)) => *time,
-                Some(MoveStart::NotAwaited) => {
-                    self.move_directives
-                        .insert(directive.clone(), MoveStart::NotAwaited);
-                    continue;
+            let mut start = match previous.get(directive) {
+                Some(known) => *known,
+                None => MoveStart::AwaitedSince(Instant::now()),
+            };
+            if let MoveStart::AwaitedSince(first_seen) = start {
+                let is_too_late = first_seen.elapsed() >= START_WAIT_MAX;
+                if is_too_late || has_started(directive, &topics) {
+                    start = MoveStart::NotAwaited;
                 }
-            };
-
-            let may_still_start = !has_started(directive) && first_seen.elapsed() < START_WAIT_MAX;
-            let start = if may_still_start {
-                MoveStart::AwaitedSince(first_seen)
-            } else {
-                MoveStart::NotAwaited
-            };
+            }
             self.move_directives.insert(directive.clone(), start);
         }
     }
@@ -366,6 +383,29 @@ impl Driver {
                 warn!(cause = %blocked.cause, "balancer is blocked: {}", describe_blocked(blocked));
             }
         }
+    }
+}
+
+/// Removes the repair delay from the observation of a driver that does not execute, if the built-in
+/// driver reports that it waits for nothing.
+///
+/// Each driver counts the delay from the time at which it first sees a broker offline. The built-in
+/// driver has been watching for longer, so the status would otherwise show a delay that is over.
+fn skip_elapsed_repair_delay(observation: &mut Observation) {
+    if observation.has_unblocked_driver() {
+        let cluster = Arc::make_mut(&mut observation.cluster);
+        cluster.settings.repair_delay_ms = 0;
+    }
+}
+
+/// Returns whether the move of a directive is running or complete. This is also true if its
+/// partition no longer exists, because there is then no move to wait for.
+fn has_started(directive: &MoveDirective, topics: &BTreeMap<Uuid, &Topic>) -> bool {
+    let index = usize::try_from(directive.partition.partition).unwrap_or(0);
+    let topic = topics.get(&directive.partition.topic_id);
+    match topic.and_then(|topic| topic.partitions.get(index)) {
+        Some(partition) => partition.target_replicas() == directive.target,
+        None => true,
     }
 }
 

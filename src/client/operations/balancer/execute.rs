@@ -33,7 +33,7 @@ use ottla_config::balancer::Directive;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::observe::{UNUSED_TOPIC, check_visible};
+use super::observe::{UNUSED_TOPIC, check_omitted_topics};
 use super::probe::{self, POLL_INTERVAL, RESPONSE_WAIT_MAX};
 use super::{Observation, failure};
 
@@ -66,7 +66,7 @@ pub(super) async fn execute(
     for action in actions {
         // The limits use the wall clock, because the monotonic clock stops while the machine is
         // suspended.
-        times.begin(action, now_ms())?;
+        times.begin_action(action, now_ms())?;
 
         for (partition, error) in execute_one(client, action).await? {
             // A missing permission on the cluster is no problem of one partition, so it fails the
@@ -103,10 +103,21 @@ struct RoundTimes {
 impl RoundTimes {
     /// Fails if it is too late for the action, and otherwise records when the round writes the
     /// directives of its moves.
-    ///
+    fn begin_action(&mut self, action: &Action, now_ms: i64) -> Result<(), ClientError> {
+        if self.is_too_late_for(action, now_ms) {
+            let why = "the round was abandoned, because it has taken too long";
+            return Err(failure(ErrorCode::RequestTimedOut, why));
+        }
+
+        if writes_move_directive(action) {
+            self.directives_sent_ms.get_or_insert(now_ms);
+        }
+        Ok(())
+    }
+
     /// A stale observation stops every action. Stale directives, which another driver may soon
     /// delete, stop only the changes of replicas and of the topics' lists of throttled replicas.
-    fn begin(&mut self, action: &Action, now_ms: i64) -> Result<(), ClientError> {
+    fn is_too_late_for(&self, action: &Action, now_ms: i64) -> bool {
         let needs_directives = matches!(
             action,
             Action::AlterTopics(_) | Action::MoveToDirs(_) | Action::Reassign(_)
@@ -118,15 +129,7 @@ impl RoundTimes {
         let are_directives_stale = self
             .directives_sent_ms
             .is_some_and(|sent_ms| now_ms.abs_diff(sent_ms) > DIRECTIVE_AGE_MAX_MS);
-        if is_observation_stale || (needs_directives && are_directives_stale) {
-            let why = "the round was abandoned, because it has taken too long";
-            return Err(failure(ErrorCode::RequestTimedOut, why));
-        }
-
-        if writes_move_directive(action) {
-            self.directives_sent_ms.get_or_insert(now_ms);
-        }
-        Ok(())
+        is_observation_stale || (needs_directives && are_directives_stale)
     }
 }
 
@@ -173,12 +176,10 @@ async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, Cli
 
 /// Unregisters a fenced broker whose replicas have all been moved away.
 async fn unregister(client: &Client, broker: i32) -> Result<(), ClientError> {
-    // Metadata responses omit the topics that the principal may not describe, so the broker may
-    // only appear to be empty. An observation notices such a topic by its logs on the running
-    // brokers, but not if all its replicas are offline. The principal must therefore be able to
-    // describe any topic. The test requests a topic that does not exist: the response is a denial
-    // unless an ACL covers that name too, as one for all topics does.
-    check_visible(client, &[UNUSED_TOPIC]).await?;
+    // The broker may only appear to be empty: if the principal may not describe a topic and all its
+    // replicas are offline, neither the metadata nor the running brokers show that topic. The
+    // principal must therefore be allowed to describe all topics, which an unused name tests.
+    check_omitted_topics(client, &[UNUSED_TOPIC]).await?;
 
     match client.unregister_broker(broker).await {
         Ok(()) => info!(broker, "balancer unregistered a drained broker"),
@@ -264,11 +265,16 @@ async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[Confi
     let deadline = Instant::now() + RESPONSE_WAIT_MAX;
     // A failed request also ends the wait. It is no error, because the change itself has succeeded.
     while let Ok(configs) = probe::dynamic_configs(client, broker).await {
-        let shown = configs.get(name);
-        // Apache Kafka hides the values of configs that it does not know, such as directives.
-        // `dynamic_configs` returns them as empty, so the presence of the name has to suffice.
-        let is_hidden = value.is_some() && shown.is_some_and(String::is_empty);
-        if shown == value || is_hidden || Instant::now() >= deadline {
+        let is_shown = match value {
+            // Apache Kafka hides the values of configs that it does not know, such as directives.
+            // `dynamic_configs` returns them as empty, so the presence of the name has to suffice.
+            Some(value) => configs
+                .get(name)
+                .is_some_and(|shown| shown == value || shown.is_empty()),
+            // The change is a deletion.
+            None => !configs.contains_key(name),
+        };
+        if is_shown || Instant::now() >= deadline {
             return;
         }
         sleep(POLL_INTERVAL).await;
@@ -368,12 +374,12 @@ mod tests {
             Directive::VALUE,
         );
         times
-            .begin(&Action::AlterDefaults(vec![directive]), 1000)
+            .begin_action(&Action::AlterDefaults(vec![directive]), 1000)
             .unwrap();
 
         let start = Action::Reassign(Vec::new());
-        assert!(times.begin(&start, 16_000).is_ok());
-        assert!(times.begin(&start, 16_001).is_err());
-        assert!(times.begin(&Action::Unregister(1), 16_001).is_ok());
+        assert!(times.begin_action(&start, 16_000).is_ok());
+        assert!(times.begin_action(&start, 16_001).is_err());
+        assert!(times.begin_action(&Action::Unregister(1), 16_001).is_ok());
     }
 }

@@ -3,6 +3,10 @@
 //! The balancer records each of its moves in a *directive*, a dynamic broker config. These moves
 //! get the same directives. Any *driver*, a broker or a command that runs the balancer in periodic
 //! *rounds*, therefore maintains their throttles and removes them afterwards.
+//!
+//! The throttle rates must be set before the moves start, but the balancer only calculates rates
+//! for running moves. This module therefore marks the moves as running in a copy of the cluster
+//! state, and takes the rates from a simulated round on that copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -173,13 +177,11 @@ impl Changes {
                 )));
             }
 
-            // A move without new replicas copies nothing, and needs no throttle.
             let current = partition.brokers();
-            let added: Vec<i32> = target
-                .iter()
-                .copied()
-                .filter(|broker| !current.contains(broker))
-                .collect();
+            let mut added = target.clone();
+            added.retain(|broker| !current.contains(broker));
+
+            // A move without new replicas copies nothing, and needs no throttle.
             if !added.is_empty() {
                 let throttled_leaders = leaders.add(partition.index, &current);
                 let throttled_followers = followers.add(partition.index, &added);
@@ -199,14 +201,24 @@ impl Changes {
             });
         }
 
+        self.add_throttled_replicas(&topic.name, leaders, followers);
+        Ok(())
+    }
+
+    /// Adds the config changes that append the new entries to the two lists of a topic.
+    fn add_throttled_replicas(
+        &mut self,
+        topic: &str,
+        leaders: ThrottledReplicas<'_>,
+        followers: ThrottledReplicas<'_>,
+    ) {
         let mut config_changes = Vec::new();
         config_changes.extend(leaders.change(THROTTLED_LEADERS));
         config_changes.extend(followers.change(THROTTLED_FOLLOWERS));
         if !config_changes.is_empty() {
             self.throttled_replicas
-                .push((topic.name.clone(), config_changes));
+                .push((topic.to_owned(), config_changes));
         }
-        Ok(())
     }
 
     /// Converts the changes to actions, and adds the rates. In `cluster`, the moves must already be
@@ -221,17 +233,8 @@ impl Changes {
             defaults.push(set(directive, Directive::VALUE));
         }
 
-        // A simulated round on this copy of the cluster calculates the rates, and only its changes
-        // of broker configs are used. The copy is paused, so that the round starts no moves of its
-        // own, which would affect the rates.
         cluster.directives.extend(self.directives);
-        cluster.directives.insert(Directive::Paused);
-        let now_ms = 0;
-        let round = Balancer::default().round(&cluster, now_ms);
-        let rates = round
-            .actions
-            .into_iter()
-            .filter(|action| matches!(action, Action::AlterBroker(..)));
+        let rates = rate_actions(cluster);
 
         let mut actions = vec![
             Action::AlterDefaults(defaults),
@@ -243,6 +246,18 @@ impl Changes {
     }
 }
 
+/// Returns the actions that set the throttle rates of the brokers for the running moves in
+/// `cluster`. They are the changes of broker configs in a simulated round.
+fn rate_actions(mut cluster: Cluster) -> Vec<Action> {
+    // The pause keeps the round from starting moves of its own, which would affect the rates.
+    cluster.directives.insert(Directive::Paused);
+
+    let now_ms = 0;
+    let mut actions = Balancer::default().round(&cluster, now_ms).actions;
+    actions.retain(|action| matches!(action, Action::AlterBroker(..)));
+    actions
+}
+
 /// Returns whether the partition already has the target replicas, or an earlier, interrupted
 /// command has started this same move with its directive.
 fn is_done_or_started(
@@ -251,8 +266,11 @@ fn is_done_or_started(
     target: &[i32],
     owned: &OwnedMoves<'_>,
 ) -> bool {
-    partition.target_replicas() == target
-        && (!partition.is_reassigning() || owned.contains(&(id, target)))
+    if partition.target_replicas() != target {
+        return false;
+    }
+    let is_done = !partition.is_reassigning();
+    is_done || owned.contains(&(id, target))
 }
 
 /// Changes a partition as the controller does when a reassignment starts.

@@ -107,6 +107,14 @@ impl Observation {
         Self::read_in(client, Scope::All).await
     }
 
+    /// Reads the cluster once. The order of the steps matters:
+    ///
+    /// 1. Choose the source, and test whether the controller checks the permission for requests.
+    /// 2. List the reassignments, and then read the committed offset of the metadata log.
+    /// 3. Wait until the brokers have reached that offset, and read their configs and logs.
+    /// 4. Read the directives and the metadata from the source, and verify that the controller of
+    ///    step 1 is still active (`read_cluster`).
+    /// 5. Add the logs and the traffic of step 3 to the partitions.
     async fn read_in(client: &Client, scope: Scope) -> Result<Self, ClientError> {
         let (source, mut probes) = Probes::identify(client).await?;
         let enforcement = match scope {
@@ -218,7 +226,7 @@ impl Observation {
     }
 
     /// Returns whether a built-in driver is working, and waits for nothing.
-    pub(super) fn has_no_delays(&self) -> bool {
+    pub(super) fn has_unblocked_driver(&self) -> bool {
         let activity = self.activity.as_ref();
         activity.is_some_and(|activity| activity.error.is_none() && activity.obstacles.is_empty())
     }
@@ -242,6 +250,85 @@ impl Observation {
 }
 
 impl Probes {
+    /// Finds out which brokers respond, and which of them are Ottla brokers. Also returns the
+    /// client for the source, which is pinned to one of the brokers that respond.
+    async fn identify(client: &Client) -> Result<(Client, Self), ClientError> {
+        // A slow broker must not hold up the observation, so the probes have a short timeout. The
+        // observation cannot continue without the source, so its timeout is longer.
+        let slow_client = client.without_retries(SLOW_RESPONSE_WAIT_MAX);
+        let client = client.without_retries(RESPONSE_WAIT_MAX);
+
+        let cluster = match client.pinned_broker() {
+            // A pinned client has no other broker to try, so it waits longer.
+            Some(_) => slow_client.refresh().await?,
+            None => refresh_or_keep_connecting(&client).await?,
+        };
+        let requests: Vec<_> = cluster
+            .nodes
+            .keys()
+            .map(|id| probe::report(&client, *id))
+            .collect();
+        let reports = join_all(requests).await;
+
+        let mut probes = Self::default();
+        let mut last_error = ClientError::NoController;
+        for (&id, report) in cluster.nodes.keys().zip(reports) {
+            match report {
+                Ok(report) => probes.by_broker.entry(id).or_default().report = report,
+                Err(error) if error.is_denied() => return Err(error),
+                Err(error) => {
+                    probes.unresponsive.insert(id, error.to_string());
+                    probe::keep_connecting(&client, id);
+                    last_error = error;
+                }
+            }
+        }
+
+        let source_id = probes.choose_source();
+        let Some(source) = source_id.and_then(|id| cluster.nodes.get(&id)) else {
+            return Err(last_error);
+        };
+        Ok((slow_client.pinned_to(source), probes))
+    }
+
+    /// Returns the broker that supplies the metadata, or `None` if no broker has responded. An
+    /// Ottla broker is preferred, because Apache Kafka's brokers hide the values of the settings.
+    fn choose_source(&self) -> Option<i32> {
+        for (&id, probe) in &self.by_broker {
+            let is_ottla = probe.report.is_some();
+            if is_ottla {
+                return Some(id);
+            }
+        }
+        self.by_broker.keys().next().copied()
+    }
+
+    /// Reads the state of all identified brokers concurrently, as of `offset` or later. Fails only
+    /// if the principal lacks a permission.
+    async fn read(
+        &mut self,
+        client: &Client,
+        offset: Option<i64>,
+        scope: Scope,
+    ) -> Result<(), ClientError> {
+        let with_configs = scope == Scope::All;
+        let mut requests = Vec::new();
+        for (&id, probe) in &mut self.by_broker {
+            requests.push(async move { (id, probe.read(client, id, offset, with_configs).await) });
+        }
+
+        for (id, result) in join_all(requests).await {
+            match result {
+                Ok(()) => {}
+                Err(error) if error.is_denied() => return Err(error),
+                Err(error) => {
+                    self.unresponsive.insert(id, error.to_string());
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the error of each unfenced broker that has failed a request.
     fn errors_of_unfenced(&self, cluster: &Cluster) -> BTreeMap<i32, String> {
         unfenced_brokers(cluster)
@@ -272,76 +359,6 @@ impl Probes {
             .filter(|report| !report.waits.is_empty() && is_observed(&report.topic))
             .flat_map(|report| report.waits.clone())
             .collect()
-    }
-
-    /// Finds out which brokers respond, and which of them are Ottla brokers. Returns a client that
-    /// is pinned to the best one.
-    async fn identify(client: &Client) -> Result<(Client, Self), ClientError> {
-        let slow_client = client.without_retries(SLOW_RESPONSE_WAIT_MAX);
-        let client = client.without_retries(RESPONSE_WAIT_MAX);
-
-        let cluster = match client.pinned_broker() {
-            // A pinned client has no other broker to try, so it waits longer.
-            Some(_) => slow_client.refresh().await?,
-            None => refresh_or_keep_connecting(&client).await?,
-        };
-        let requests: Vec<_> = cluster
-            .nodes
-            .keys()
-            .map(|id| probe::report(&client, *id))
-            .collect();
-        let reports = join_all(requests).await;
-
-        let mut probes = Self::default();
-        let mut last_error = ClientError::NoController;
-        for (&id, report) in cluster.nodes.keys().zip(reports) {
-            match report {
-                Ok(report) => probes.by_broker.entry(id).or_default().report = report,
-                Err(error) if error.is_denied() => return Err(error),
-                Err(error) => {
-                    probes.unresponsive.insert(id, error.to_string());
-                    probe::keep_connecting(&client, id);
-                    last_error = error;
-                }
-            }
-        }
-
-        // An Ottla broker is preferred, because Apache Kafka's brokers hide the values of the
-        // settings.
-        let best = probes
-            .by_broker
-            .iter()
-            .min_by_key(|(_, probe)| probe.report.is_none());
-        let Some(node) = best.and_then(|(id, _)| cluster.nodes.get(id)) else {
-            return Err(last_error);
-        };
-        Ok((slow_client.pinned_to(node), probes))
-    }
-
-    /// Reads the state of all identified brokers concurrently, as of `offset` or later. Fails only
-    /// if the principal lacks a permission.
-    async fn read(
-        &mut self,
-        client: &Client,
-        offset: Option<i64>,
-        scope: Scope,
-    ) -> Result<(), ClientError> {
-        let with_configs = scope == Scope::All;
-        let mut requests = Vec::new();
-        for (&id, probe) in &mut self.by_broker {
-            requests.push(async move { (id, probe.read(client, id, offset, with_configs).await) });
-        }
-
-        for (id, result) in join_all(requests).await {
-            match result {
-                Ok(()) => {}
-                Err(error) if error.is_denied() => return Err(error),
-                Err(error) => {
-                    self.unresponsive.insert(id, error.to_string());
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Returns the topics that have logs but are not among `topics`.
@@ -445,11 +462,15 @@ async fn read_cluster(
 
     if scope == Scope::All {
         // A topic with logs but without metadata may be hidden from the principal.
-        check_visible(source, &probes.unknown_topics(&topics)).await?;
+        check_omitted_topics(source, &probes.unknown_topics(&topics)).await?;
         enforcement.verify(source).await?;
     }
 
     let features = source.features(None).await?.finalized;
+    let supports_cordon = features
+        .get("metadata.version")
+        .is_some_and(|level| *level >= CORDON_LEVEL);
+
     let settings = defaults
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()));
@@ -461,7 +482,7 @@ async fn read_cluster(
         topics,
         directives: directives(&defaults, time_ms),
         settings: BalancerSettings::from_configs(settings),
-        supports_cordon: features.get("metadata.version") >= Some(&CORDON_LEVEL),
+        supports_cordon,
         defaults,
     })
 }
@@ -588,17 +609,10 @@ async fn read_topics(
         let metadata = source.all_topics().await?;
         let later = source.reassignments().await?;
 
-        let task = spawn_blocking(move || {
-            let topics: Option<Vec<_>> = metadata
-                .iter()
-                .map(|topic| combine(topic, &earlier, &later))
-                .collect();
-            topics.ok_or_else(|| earlier.into_iter().chain(later).collect())
-        });
+        let task = spawn_blocking(move || combine_all(&metadata, earlier, later));
         match task.await.map_err(planner_failed)? {
-            Ok(topics) => return Ok(topics),
-            // For the next attempt, both listings are earlier than the metadata.
-            Err(both_listings) => earlier = both_listings,
+            TopicsAttempt::Consistent(topics) => return Ok(topics),
+            TopicsAttempt::StaleMetadata { listed_so_far } => earlier = listed_so_far,
         }
 
         sleep(POLL_INTERVAL).await;
@@ -606,6 +620,34 @@ async fn read_topics(
 
     let why = "reassignments start faster than the metadata can be read";
     Err(failure(ErrorCode::RequestTimedOut, why))
+}
+
+/// The result of one attempt of [`read_topics`].
+enum TopicsAttempt {
+    Consistent(Vec<Topic>),
+    /// The metadata lacks a reassignment. For the next attempt, all reassignments that have been
+    /// listed so far are earlier than the metadata.
+    StaleMetadata {
+        listed_so_far: Reassignments,
+    },
+}
+
+/// Applies [`combine`] to all topics.
+fn combine_all(
+    metadata: &[ottla_client::Topic],
+    earlier: Reassignments,
+    later: Reassignments,
+) -> TopicsAttempt {
+    let mut topics = Vec::with_capacity(metadata.len());
+    for topic in metadata {
+        let Some(combined) = combine(topic, &earlier, &later) else {
+            let mut listed_so_far = earlier;
+            listed_so_far.extend(later);
+            return TopicsAttempt::StaleMetadata { listed_so_far };
+        };
+        topics.push(combined);
+    }
+    TopicsAttempt::Consistent(topics)
 }
 
 /// Combines the metadata of a topic with the reassignments that the controller has listed before
@@ -698,7 +740,10 @@ fn apply_configs(topic: &mut Topic, entries: Vec<ConfigEntry>) {
 /// A listing silently omits the topics that the principal may not describe, whereas a request by
 /// name reports the denial. A topic that turns out to exist was created or made visible after the
 /// listing. The error is then retriable.
-pub(super) async fn check_visible(client: &Client, names: &[&str]) -> Result<(), ClientError> {
+pub(super) async fn check_omitted_topics(
+    client: &Client,
+    names: &[&str],
+) -> Result<(), ClientError> {
     if names.is_empty() {
         return Ok(());
     }
@@ -714,6 +759,7 @@ pub(super) async fn check_visible(client: &Client, names: &[&str]) -> Result<(),
         return Err(failure(denied, why));
     }
 
+    // `UNUSED_TOPIC` only tests the permission, so it does not matter whether it exists.
     let has_appeared = results
         .iter()
         .any(|(name, topic)| topic.is_ok() && name != UNUSED_TOPIC);

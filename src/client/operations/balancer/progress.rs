@@ -46,7 +46,7 @@ pub struct Progress {
     /// Whether the role of the driver has allowed the step to execute actions.
     #[serde(skip)]
     pub is_driving: bool,
-    /// False if the step has executed actions or postponed its round, so that the next step should
+    /// Whether a round was due and the step has planned no actions. Otherwise, the next step should
     /// follow soon.
     #[serde(skip)]
     pub is_settled: bool,
@@ -55,17 +55,22 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Creates the result of a step. The driver sets `is_settled` and `planning_time` afterwards.
     pub(super) fn new(observation: Observation, mut status: Status, is_driving: bool) -> Self {
-        // A driver that only observes takes the obstacles that depend on earlier rounds from the
-        // built-in driver.
-        let mut activity = BalancerActivity::default();
-        if !is_driving && let Some(reported) = &observation.activity {
-            activity = reported.clone();
+        // Only the driver that executes the rounds knows the obstacles that depend on earlier
+        // rounds. Any other driver replaces its own with those that the built-in driver reports.
+        let reported = if is_driving {
+            None
+        } else {
+            observation.activity.clone()
+        };
+        if reported.is_some() {
             status
                 .plan
                 .blocked
                 .retain(|blocked| !needs_history(blocked));
         }
+        let activity = reported.unwrap_or_default();
 
         let cluster = &observation.cluster;
         let automation = cluster.settings.auto.iter().map(|kind| kind.name());
@@ -183,16 +188,8 @@ impl Progress {
             effects.push(format!("supervise {}", count(moves, "running move")));
         }
 
-        // Besides the plain settings, two directives influence later work without being requests: a
-        // rate limit, and the mark that drains a decommissioned broker again if it returns.
-        let is_setting = |name: &str| {
-            matches!(
-                Directive::parse(name),
-                None | Some(Directive::Limit(_) | Directive::Decommissioned(_))
-            )
-        };
         for (name, value) in &self.observation.cluster.defaults {
-            if is_key(name) && is_setting(name) {
+            if is_balancer_setting(name) {
                 effects.push(format!("apply {name}={value}"));
             }
         }
@@ -216,6 +213,21 @@ impl Progress {
                 .map(to_obstacle)
                 .collect(),
         }
+    }
+}
+
+/// Returns whether a broker config influences the later work of the balancer without being a
+/// request.
+fn is_balancer_setting(name: &str) -> bool {
+    if !is_key(name) {
+        return false;
+    }
+    match Directive::parse(name) {
+        // A config of the balancer that is not a directive is a plain setting.
+        None => true,
+        // A rate limit, and the mark that drains a decommissioned broker again if it returns.
+        Some(Directive::Limit(_) | Directive::Decommissioned(_)) => true,
+        Some(_) => false,
     }
 }
 

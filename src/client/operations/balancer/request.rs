@@ -130,13 +130,7 @@ impl Request {
         added: Vec<Directive>,
         replaced: Vec<Directive>,
     ) -> Preview {
-        // Some work does not show up in a plan, such as the removal of throttles.
-        let has_no_other_work = replaced.is_empty()
-            && !has_move_directives(&cluster)
-            && !self
-                .goals
-                .iter()
-                .any(|goal| goal.has_unplanned_work(&cluster));
+        let has_unplanned_work = !replaced.is_empty() || self.has_unplanned_work(&cluster);
         let refused_before = refused_partitions(&ottla_balancer::plan(&cluster));
 
         cluster
@@ -148,49 +142,59 @@ impl Request {
         let goal_warnings = self.goals.iter().filter_map(|goal| goal.warning(&cluster));
         plan.warnings.extend(goal_warnings);
         if let Some(rate) = self.rate_bytes_per_s {
-            // `rate_warnings` compares the new limit with the current one, so the replaced
-            // directives are put back into this copy of the cluster.
-            cluster.directives.extend(replaced.iter().cloned());
-            let moves = plan
-                .moves
-                .iter()
-                .map(|planned| (&planned.from[..], &planned.to[..]));
-            let rate_warnings = ottla_balancer::rate_warnings(&cluster, moves, rate);
-            plan.warnings.extend(rate_warnings);
+            let warnings = rate_warnings(cluster, &replaced, &plan, rate);
+            plan.warnings.extend(warnings);
         }
 
+        let has_planned_work = !plan.moves.is_empty() || !plan.blocked.is_empty();
         Preview {
             refusals: self.refusals(&plan, &refused_before),
-            is_needless: has_no_other_work && plan.moves.is_empty() && plan.blocked.is_empty(),
+            is_needless: !has_planned_work && !has_unplanned_work,
             plan,
             added,
             replaced,
         }
     }
 
+    /// Returns whether there is work that a plan does not show, such as the removal of throttles.
+    fn has_unplanned_work(&self, cluster: &Cluster) -> bool {
+        has_move_directives(cluster)
+            || self
+                .goals
+                .iter()
+                .any(|goal| goal.has_unplanned_work(cluster))
+    }
+
     /// Returns the obstacles that the request adds and that make it impossible. `refused_before` is
     /// the result of [`refused_partitions`] without the request.
     fn refusals(&self, plan: &Plan, refused_before: &BTreeMap<Cause, usize>) -> Vec<Blocked> {
         let refused_after = refused_partitions(plan);
-        // An obstacle that other requests already had is no reason to refuse this one. A cause
-        // without refusals has the count `None`, which is less than any number.
-        let is_new = |blocked: &Blocked| {
-            refused_after.get(&blocked.cause) > refused_before.get(&blocked.cause)
-        };
 
-        // This is the lowest priority among the moves that must all complete.
-        let required_cause = self.goals.iter().filter_map(Goal::cause).max();
-        let is_fatal = |blocked: &Blocked| match required_cause {
-            // A smaller cause has a higher priority.
-            Some(cause) => blocked.cause <= cause,
-            // Balancing is useful even if it cannot move some partitions.
-            None => plan.moves.is_empty(),
-        };
+        let mut refusals = Vec::new();
+        for blocked in plan.refusals() {
+            // An obstacle that other requests already had is no reason to refuse this one.
+            let count_before = refused_before.get(&blocked.cause).copied().unwrap_or(0);
+            let count_after = refused_after.get(&blocked.cause).copied().unwrap_or(0);
+            if count_after > count_before && self.is_prevented_by(blocked, plan) {
+                refusals.push(blocked.clone());
+            }
+        }
+        refusals
+    }
 
-        plan.refusals()
-            .filter(|blocked| is_new(blocked) && is_fatal(blocked))
-            .cloned()
-            .collect()
+    /// Returns whether a refusal in `plan` makes the request impossible.
+    fn is_prevented_by(&self, blocked: &Blocked, plan: &Plan) -> bool {
+        // Balancing is useful even if it cannot move some partitions, so it is only impossible if
+        // nothing can move.
+        let is_only_balancing = self.goals.iter().all(|goal| goal.cause().is_none());
+        if is_only_balancing {
+            return plan.moves.is_empty();
+        }
+
+        self.goals
+            .iter()
+            .filter_map(Goal::cause)
+            .any(|cause| holds_up(blocked, cause))
     }
 
     /// Returns the stage of the request after its submission.
@@ -203,21 +207,24 @@ impl Request {
             .filter(|goal| !goal.is_reached(progress))
             .collect();
         let has_planned_moves = !plan.moves.is_empty();
+        let is_busy = has_planned_moves || has_move_directives(cluster);
 
-        // The goals are reached, so the planned moves belong to other work. A built-in driver
-        // continues that work after the command has exited. Without one, the command is the driver
-        // and has to keep running.
-        if open_goals.is_empty() && has_planned_moves && progress.driver.is_some() {
-            return Stage::Complete;
+        if open_goals.is_empty() {
+            // The goals are reached, so any planned moves belong to other work. A built-in driver
+            // continues that work after the command has exited. Without one, the command is the
+            // driver and has to keep running.
+            let is_left_to_driver = has_planned_moves && progress.driver.is_some();
+            return if is_busy && !is_left_to_driver {
+                Stage::Running
+            } else {
+                Stage::Complete
+            };
         }
-        if has_planned_moves || has_move_directives(cluster) {
+        if is_busy {
             return Stage::Running;
         }
 
-        // Nothing moves, so the request is complete, cancelled, blocked or waiting.
-        if open_goals.is_empty() {
-            return Stage::Complete;
-        }
+        // Goals are open, but nothing moves. The request is cancelled, blocked or waiting.
         if open_goals.iter().any(|goal| !goal.is_requested(cluster)) {
             return Stage::Cancelled;
         }
@@ -233,6 +240,30 @@ impl Request {
             Stage::Blocked(obstacles.join("\n"))
         }
     }
+}
+
+/// Returns the warnings about a new rate limit for the moves of `plan`. `cluster` is the state
+/// after the submission, which lacks the `replaced` directives.
+fn rate_warnings(
+    mut cluster: Cluster,
+    replaced: &[Directive],
+    plan: &Plan,
+    rate_bytes_per_s: u64,
+) -> Vec<String> {
+    // The warnings compare the new limit with the current one, which is among these directives.
+    cluster.directives.extend(replaced.iter().cloned());
+
+    let moves = plan
+        .moves
+        .iter()
+        .map(|planned| (&planned.from[..], &planned.to[..]));
+    ottla_balancer::rate_warnings(&cluster, moves, rate_bytes_per_s)
+}
+
+/// Returns whether an obstacle concerns the moves of `cause`, or moves with a higher priority.
+fn holds_up(blocked: &Blocked, cause: Cause) -> bool {
+    // The variants of `Cause` are declared from the highest priority to the lowest.
+    blocked.cause <= cause
 }
 
 /// Counts the partitions of each cause that cannot move. A refusal that names no partitions counts
@@ -367,7 +398,7 @@ impl Goal {
 
     /// Returns whether an obstacle concerns this goal's moves, or moves with a higher priority.
     fn is_blocked_by(&self, blocked: &Blocked) -> bool {
-        self.cause().is_none_or(|cause| blocked.cause <= cause)
+        self.cause().is_none_or(|cause| holds_up(blocked, cause))
     }
 
     /// Returns whether the goal can need work even if the plan has no moves.
@@ -377,10 +408,11 @@ impl Goal {
             // unregistered.
             Self::Drain(_) | Self::DrainDir(..) => true,
             // The plan counts a running reassignment as complete.
-            Self::ReplicationFactor { topic, factor } if !has_factor(cluster, topic, *factor) => {
-                true
+            Self::ReplicationFactor { topic, factor } => {
+                !has_factor(cluster, topic, *factor) || self.is_requested(cluster)
             }
-            _ => self.is_requested(cluster),
+            // The driver still has to delete the directive.
+            Self::Balance | Self::BalanceLeaders | Self::Fill(_) => self.is_requested(cluster),
         }
     }
 
@@ -396,7 +428,7 @@ impl Goal {
 
         Some(format!(
             "With min.insync.replicas={factor}, each restart of one of its brokers interrupts \
-         the writes to {topic} with acks=all."
+             the writes to {topic} with acks=all."
         ))
     }
 

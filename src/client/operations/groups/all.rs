@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::groups::{CoordinatedGroup, GroupOffsets};
 use ottla_client::time::now_ms;
-use ottla_client::{ApiError, Client, ClientError, Topic};
+use ottla_client::{ApiError, Client, ClientError, Group, Topic};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -103,36 +104,17 @@ pub async fn overview_of(
         requests.push(async move { (node.id, request.await) });
     }
     let responses = join_all(requests).await;
-    let (by_id, mut failed) = merge(responses, |group| &group.listed.id);
+    let (by_id, mut broker_errors) = merge(responses, |group| &group.listed.id);
 
-    let mut described = Vec::new();
-    let mut failed_groups = Vec::new();
-    let mut partitions = BTreeSet::new();
-    for group in by_id.into_values() {
-        let visible = group.details.and_then(|(mut description, mut offsets)| {
-            hide_topics(&mut description, &mut offsets, scope.may_describe)?;
-            Ok((description, offsets))
-        });
-
-        match visible {
-            Ok((description, offsets)) => {
-                let group_partitions = partitions_of(&description, &offsets);
-                if scope.selects_readers_of(&group_partitions) {
-                    partitions.extend(group_partitions);
-                    described.push((description, offsets));
-                }
-            }
-            Err(error) => failed_groups.push(FailedGroup {
-                listed: group.listed.into(),
-                code: error.code,
-                reason: error.message,
-            }),
-        }
-    }
+    let Selection {
+        described,
+        partitions,
+        failed_groups,
+    } = select_groups(by_id, scope);
 
     // The end offsets are read once for all groups.
     let topics = topics_of(client, &partitions).await?;
-    let ends = leaders::ends(client, &topics, partitions, limit, &mut failed).await;
+    let ends = leaders::ends(client, &topics, partitions, limit, &mut broker_errors).await;
 
     let time_ms = now_ms();
     let groups = described
@@ -142,9 +124,51 @@ pub async fn overview_of(
     Ok(Overview {
         groups,
         failed_groups,
-        failed_brokers: failed_brokers(failed),
+        failed_brokers: failed_brokers(broker_errors),
         offline_offsets_partitions: None,
     })
+}
+
+/// The groups that an overview shows.
+#[derive(Default)]
+struct Selection {
+    described: Vec<(Group, GroupOffsets)>,
+    /// The partitions that the groups in `described` read.
+    partitions: BTreeSet<TopicPartition>,
+    failed_groups: Vec<FailedGroup>,
+}
+
+/// Selects the groups that read the topics of `scope`, and hides the topics that the user may not
+/// describe. A group without a description is always reported as failed.
+fn select_groups(groups: BTreeMap<String, CoordinatedGroup>, scope: Scope<'_>) -> Selection {
+    let mut selection = Selection::default();
+    for group in groups.into_values() {
+        match visible_details(group.details, scope.may_describe) {
+            Ok((description, offsets)) => {
+                let partitions = partitions_of(&description, &offsets);
+                if scope.selects_readers_of(&partitions) {
+                    selection.partitions.extend(partitions);
+                    selection.described.push((description, offsets));
+                }
+            }
+            Err(error) => selection.failed_groups.push(FailedGroup {
+                listed: group.listed.into(),
+                code: error.code,
+                reason: error.message,
+            }),
+        }
+    }
+    selection
+}
+
+/// Returns the details of a group without the topics that the user may not describe.
+fn visible_details(
+    details: Result<(Group, GroupOffsets), ApiError>,
+    may_describe: Filter<'_>,
+) -> Result<(Group, GroupOffsets), ApiError> {
+    let (mut description, mut offsets) = details?;
+    hide_topics(&mut description, &mut offsets, may_describe)?;
+    Ok((description, offsets))
 }
 
 /// Lists the groups of the brokers that respond within `limit`, in order of their ids. Also returns

@@ -20,25 +20,22 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
             topic,
             partition,
             transaction,
+        } => {
+            let text = waiting_text(&format!("{topic}-{partition}"), transaction);
+            // Coordinators list only the transactional ids that the user may describe, so the text
+            // does not claim that an unlisted transaction hangs.
+            let is_unlisted = transaction.is_ongoing == Some(false);
+            if is_unlisted {
+                text + ", which is not ongoing for any transactional id that you may describe"
+            } else {
+                text
+            }
         }
-        | Verdict::Waiting {
+        Verdict::Waiting {
             topic,
             partition,
             transaction,
-        } => {
-            let name = transaction_text(transaction);
-            let offset = transaction.first_offset;
-            // Coordinators list only the transactional ids that the user may describe, so the text
-            // does not claim that the transaction hangs.
-            let is_hanging = matches!(diagnosis.verdict, Verdict::Blocked { .. })
-                && transaction.is_ongoing == Some(false);
-            let suffix = if is_hanging {
-                ", which is not ongoing for any transactional id that you may describe"
-            } else {
-                ""
-            };
-            format!("The group waits at offset {offset} of {topic}-{partition} for {name}{suffix}")
-        }
+        } => waiting_text(&format!("{topic}-{partition}"), transaction),
 
         Verdict::Throttled { throttle } => {
             let entity = &throttle.entity;
@@ -96,19 +93,29 @@ fn with_unassigned_topic(sentence: String, group: &GroupView) -> String {
     }
 }
 
-fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCause) -> String {
-    let evidence = match cause {
-        StallCause::Refetching => {
-            return format!(
-                "A consumer fetches {position} repeatedly. It may fail on this record or on a \
-                 later one"
-            );
-        }
-        StallCause::NotCommitting => ". Its consumers still fetch, but usually commit much sooner",
-        StallCause::NotFetching => ". Its consumers do not fetch from the topic",
-        StallCause::Unknown => "",
-    };
+fn waiting_text(partition: &str, transaction: &OpenTransaction) -> String {
+    let name = transaction_text(transaction);
+    let offset = transaction.first_offset;
+    format!("The group waits at offset {offset} of {partition} for {name}")
+}
 
+fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCause) -> String {
+    let stall = stall_text(position, stalled_ms, partitions);
+    match cause {
+        StallCause::Refetching => format!(
+            "A consumer fetches {position} repeatedly. It may fail on this record or on a later one"
+        ),
+        StallCause::NotCommitting => {
+            format!("{stall}. Its consumers still fetch, but usually commit much sooner")
+        }
+        StallCause::NotFetching => format!("{stall}. Its consumers do not fetch from the topic"),
+        StallCause::Unknown => stall,
+    }
+}
+
+/// Describes where and for how long the group has been stuck. `partitions` includes the partition
+/// of `position`.
+fn stall_text(position: &str, stalled_ms: i64, partitions: usize) -> String {
     let others = match partitions.saturating_sub(1) {
         0 => String::new(),
         others => format!(
@@ -117,7 +124,7 @@ fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCa
         ),
     };
     let time = duration_text(stalled_ms);
-    format!("The group has been at {position} for at least {time}{others}{evidence}")
+    format!("The group has been at {position} for at least {time}{others}")
 }
 
 /// Describes the lag so that the text can follow "The group has".

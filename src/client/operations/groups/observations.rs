@@ -157,14 +157,17 @@ impl Observations {
             return;
         };
 
-        for application in indexes
+        let applications = indexes
             .iter()
-            .filter_map(|index| self.applications.get(*index))
-        {
-            if fetches_for_group(application, group) {
-                facts.has_all_fetches = self.has_all_fetches;
-                add_application_fetches(application, group.time_ms, facts);
+            .filter_map(|index| self.applications.get(*index));
+        for application in applications {
+            if !fetches_for_group(application, group) {
+                continue;
             }
+
+            // Missing fetches are evidence only if the group's application is known.
+            facts.has_all_fetches = self.has_all_fetches;
+            add_application_fetches(application, group.time_ms, facts);
         }
     }
 
@@ -174,16 +177,20 @@ impl Observations {
         let rebalances = self.rebalances(&group.group);
         let latest = rebalances.first()?;
 
-        let mut ages_ms: Vec<i64> = rebalances
-            .iter()
-            .map(|rebalance| group.time_ms.saturating_sub(rebalance.time_ms))
-            .filter(|age_ms| *age_ms <= REBALANCES_PERIOD_MS)
-            .collect();
-        // The ages are in ascending order. Each burst keeps only its latest rebalance.
-        ages_ms.dedup_by(|older, newer| older.saturating_sub(*newer) < BURST_MS);
+        // Each burst is represented by the age of its latest rebalance, which comes first.
+        let mut burst_ages_ms: Vec<i64> = Vec::new();
+        for rebalance in rebalances {
+            let age_ms = group.time_ms.saturating_sub(rebalance.time_ms);
+            let is_same_burst = burst_ages_ms
+                .last()
+                .is_some_and(|burst_age_ms| age_ms.saturating_sub(*burst_age_ms) < BURST_MS);
+            if age_ms <= REBALANCES_PERIOD_MS && !is_same_burst {
+                burst_ages_ms.push(age_ms);
+            }
+        }
 
         Some(Rebalances {
-            count: ages_ms.len(),
+            count: burst_ages_ms.len(),
             period_ms: REBALANCES_PERIOD_MS,
             last_reason: Some(latest.reason.clone()),
         })
@@ -259,26 +266,23 @@ fn add_stalls(progress: Option<&GroupProgress>, group: &mut GroupView, facts: &m
         .collect();
 
     for partition in &mut group.partitions {
-        let Some(stall) = stalls
-            .get(&(partition.topic.as_str(), partition.partition))
-            .copied()
-        else {
+        let key = (partition.topic.as_str(), partition.partition);
+        let Some(stall) = stalls.get(&key).copied() else {
             partition.stalled_ms = None;
             continue;
         };
-        partition.stalled_ms = stalled_ms(stall, partition, group.time_ms);
+        let mut duration_ms = stalled_ms(stall, partition, group.time_ms);
 
         // While a transaction was open, the consumer could not read the record. After the end of
         // the transaction, only the time since then counts as a stall of the consumer.
-        if partition.open_transaction.is_none()
-            && let Some(until_ms) = held_until_ms(stall, partition)
-        {
-            let readable_ms = group.time_ms.saturating_sub(until_ms);
-            partition.stalled_ms = partition.stalled_ms.map(|ms| ms.min(readable_ms));
+        if let Some(hold_end_ms) = last_hold_end_ms(stall, partition) {
+            let readable_ms = group.time_ms.saturating_sub(hold_end_ms);
+            duration_ms = duration_ms.map(|duration_ms| duration_ms.min(readable_ms));
             if readable_ms <= RECENT_MS {
                 facts.held.insert(partition.name());
             }
         }
+        partition.stalled_ms = duration_ms;
     }
 }
 
@@ -295,29 +299,41 @@ fn is_refusal_of_member(refusal: &Refusal, member: &MemberView) -> bool {
 /// Returns for how long a partition has had unread records without commit progress. Returns `None`
 /// if the stall that the coordinator has observed is over.
 fn stalled_ms(stall: &Stall, partition: &PartitionView, now_ms: i64) -> Option<i64> {
-    if partition.offset != Some(stall.offset) || !partition.has_lag() {
+    // The stall has the committed offset and the high watermark of the time at which it began.
+    let has_committed_since = partition.offset != Some(stall.offset);
+    if has_committed_since || !partition.has_lag() {
+        return None;
+    }
+    let duration_ms = now_ms.saturating_sub(stall.since_ms);
+
+    // If the log has not been read, a single offset of lag may be a transaction marker.
+    let Some(first_unread) = partition.first_unread else {
+        let initial_lag = stall.end.saturating_sub(stall.offset);
+        return (initial_lag > 1).then_some(duration_ms);
+    };
+    if first_unread < stall.end {
+        return Some(duration_ms);
+    }
+
+    // The first unread record was written after the stall began. Until then, the group had only
+    // transaction markers and aborted records to read, so it has been stalled for at most the age
+    // of the record.
+    let record_age_ms = partition.time_lag_ms?;
+    Some(duration_ms.min(record_age_ms))
+}
+
+/// Returns the last time at which a transaction has held back the first unread record. Returns
+/// `None` if none has, if one still does, or if the stall is over.
+fn last_hold_end_ms(stall: &Stall, partition: &PartitionView) -> Option<i64> {
+    if partition.open_transaction.is_some() || partition.offset != Some(stall.offset) {
         return None;
     }
 
-    let stalled_ms = now_ms.saturating_sub(stall.since_ms);
-    match partition.first_unread {
-        // The first unread record was written after the stall began. Until then, the group had only
-        // transaction markers and aborted records to read, so it has been stalled for at most the
-        // age of the record.
-        Some(offset) if offset >= stall.end => Some(stalled_ms.min(partition.time_lag_ms?)),
-        // The content of the log is unknown, and a single offset of lag may be a transaction
-        // marker.
-        None if stall.end.saturating_sub(stall.offset) <= 1 => None,
-        _ => Some(stalled_ms),
-    }
-}
-
-/// Returns the last time at which a transaction has held back the first unread record.
-fn held_until_ms(stall: &Stall, partition: &PartitionView) -> Option<i64> {
-    let offset = partition.offset.filter(|offset| *offset == stall.offset)?;
     // If the log has not been read, the entry at the committed offset may be a transaction marker.
     // A transaction that starts just after it then also counts.
-    let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
+    let first_unread = partition
+        .first_unread
+        .unwrap_or(stall.offset.saturating_add(1));
     stall
         .holds
         .iter()

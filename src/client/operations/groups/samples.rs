@@ -146,49 +146,53 @@ impl<'a> History<'a> {
         })
     }
 
-    /// Returns for how long a partition has had unread records without commit progress, as far as
-    /// the samples show.
-    pub fn stalled_ms(&self, partition: &PartitionView) -> Option<i64> {
+    /// Returns for how long a partition has had unread records without commit progress, according
+    /// to the samples or to the coordinator, whichever has observed it for longer.
+    pub fn observed_stall_ms(&self, partition: &PartitionView) -> Option<i64> {
         let name = partition.name();
-        let offset = partition.offset?;
+        let committed = partition.offset?;
+        let end = partition.end?;
 
-        // Without `first_unread`, the log has not been inspected. The entry at the committed offset
-        // may then be a transaction marker, so only the offsets after it count as unread records.
-        let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
-        if !partition.has_lag() || partition.end? <= first_unread {
+        // If the log has not been read, the entry at the committed offset may be a transaction
+        // marker. The first record is then assumed to be the entry after it.
+        let first_unread = partition
+            .first_unread
+            .unwrap_or(committed.saturating_add(1));
+        if !partition.has_lag() || end <= first_unread {
             return None;
         }
 
-        let was_stalled = |sample: &&Sample| match sample.partitions.get(&name) {
-            Some(then) => then.committed == offset && then.end > first_unread,
-            None => self.do_sums_show_stall(sample, partition),
-        };
-        let sampled_ms = self
-            .earlier
-            .iter()
-            .rev()
-            .take_while(was_stalled)
-            .map(|sample| self.age_ms(sample))
-            .max();
-        // The coordinator may have observed the stall for longer. `None` is less than any duration.
-        sampled_ms.max(partition.stalled_ms)
+        // Go back through the samples until one shows no stall.
+        let mut stall_ms = partition.stalled_ms;
+        for sample in self.earlier.iter().rev() {
+            let was_stalled = match sample.partitions.get(&name) {
+                Some(then) => then.committed == committed && then.end > first_unread,
+                None => self.do_sums_show_stall(sample, partition),
+            };
+            if !was_stalled {
+                break;
+            }
+            stall_ms = stall_ms.max(Some(self.age_ms(sample)));
+        }
+        stall_ms
     }
 
-    /// Returns whether the whole group has committed nothing since a sample, although it already
-    /// had unread records. This is for samples without the offsets of `partition`.
+    /// Returns whether a partition has been stalled since a sample that has only sums. That is
+    /// certain only if the whole group has committed nothing, and the partition had unread records.
     fn do_sums_show_stall(&self, sample: &Sample, partition: &PartitionView) -> bool {
-        let lag = sample.sums.end.saturating_sub(sample.sums.committed);
-        let had_records = match partition.time_lag_ms {
-            // The lag in the sums may be that of other partitions, so the first unread record of
-            // this one must be at least as old as the sample.
-            Some(age_ms) => lag > 0 && age_ms >= self.age_ms(sample),
-            // One offset of lag in each partition may be a transaction marker.
-            None => lag > sample.partition_count as i64,
-        };
+        let has_committed = sample.sums.committed != self.now.sums.committed;
+        if has_committed || !self.is_comparable(sample) {
+            return false;
+        }
 
-        self.is_comparable(sample)
-            && sample.sums.committed == self.now.sums.committed
-            && had_records
+        let sampled_lag = sample.sums.end.saturating_sub(sample.sums.committed);
+        match partition.time_lag_ms {
+            // The sampled lag may be that of other partitions, so the first unread record of this
+            // one must be at least as old as the sample.
+            Some(record_age_ms) => sampled_lag > 0 && record_age_ms >= self.age_ms(sample),
+            // One offset of lag in each partition may be a transaction marker.
+            None => sampled_lag > sample.partition_count as i64,
+        }
     }
 
     /// Returns whether all unread records of a partition were written within the last `period_ms`.
@@ -206,18 +210,21 @@ impl<'a> History<'a> {
             .earlier
             .iter()
             .find(|sample| self.age_ms(sample) <= period_ms);
-        let Some(sample) = oldest_in_period else {
-            return false;
-        };
+        oldest_in_period.is_some_and(|sample| self.has_passed_end_of(sample, partition))
+    }
 
-        match sample.partitions.get(&partition.name()) {
-            Some(then) => partition.first_unread.or(partition.offset) >= Some(then.end),
-            // Sums can hide the lag of a quiet partition, so a known age takes precedence.
-            None => {
-                partition.time_lag_ms.is_none()
-                    && self.is_comparable(sample)
-                    && self.now.sums.committed >= sample.sums.end
-            }
+    /// Returns whether the group has read all records that a partition had at the time of a sample.
+    fn has_passed_end_of(&self, sample: &Sample, partition: &PartitionView) -> bool {
+        if let Some(then) = sample.partitions.get(&partition.name()) {
+            let first_unread = partition.first_unread.or(partition.offset);
+            return first_unread.is_some_and(|offset| offset >= then.end);
         }
+
+        // The sample has only sums, which can hide the lag of a quiet partition. They are not used
+        // if the age of the first unread record is known.
+        if partition.time_lag_ms.is_some() {
+            return false;
+        }
+        self.is_comparable(sample) && self.now.sums.committed >= sample.sums.end
     }
 }

@@ -13,7 +13,7 @@ use futures::future::join_all;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::configs::ConfigEntry;
 use ottla_client::consumer::FirstRecord;
-use ottla_client::transactions::TransactionFilter;
+use ottla_client::transactions::{TransactionFilter, TransactionListing};
 use ottla_client::{ApiError, Client, Isolation, OffsetSpec, PartitionResults, topic_names};
 use tokio::time::Instant;
 
@@ -256,31 +256,34 @@ async fn read_one(
         offset,
         end,
     } = *position;
-    // Retention may have deleted the first unread offsets. The last stable offset was read later
-    // than `end`, so it may have passed it.
-    let from = offset_in(&bounds.starts, partition)?.max(offset);
-    let stable = offset_in(&bounds.last_stable, partition)?.min(end);
+    // Retention may have deleted the first unread offsets.
+    let start = offset_in(&bounds.starts, partition)?.max(offset);
+    // The last stable offset was read later than `end`, so it may have passed it.
+    let last_stable = offset_in(&bounds.last_stable, partition)?.min(end);
     let read = |offsets, isolation| {
         let request = client.first_record(leader, partition, offsets, isolation);
         until(deadline, request)
     };
 
-    let mut first = read(from..stable, Isolation::ReadCommitted).await;
-    let mut open_transaction = None;
-    if first == Ok(FirstRecord::Absent) && stable < end {
-        // No committed record is left before the last stable offset, so the search continues after
-        // it.
-        first = read(from.max(stable)..end, Isolation::ReadUncommitted).await;
+    // The search continues after the last stable offset if no committed record is left before it.
+    let first_committed = read(start..last_stable, Isolation::ReadCommitted).await;
+    let has_reached_transaction = first_committed == Ok(FirstRecord::Absent) && last_stable < end;
+    let first = if has_reached_transaction {
+        read(start.max(last_stable)..end, Isolation::ReadUncommitted).await
+    } else {
+        first_committed
+    };
 
-        // A group that is past the last stable offset reads uncommitted records, so the transaction
-        // does not block it.
-        if from <= stable {
-            open_transaction = Some(transaction_at(client, position, stable, deadline).await);
-        }
-    }
+    // A group that is past the last stable offset reads uncommitted records, so the transaction
+    // does not block it.
+    let open_transaction = if has_reached_transaction && start <= last_stable {
+        Some(transaction_at(client, position, last_stable, deadline).await)
+    } else {
+        None
+    };
 
     Ok(Unread {
-        deleted: from - offset,
+        deleted: start - offset,
         first: first.map_err(|error| of_broker(leader, &error)),
         open_transaction,
     })
@@ -328,17 +331,7 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
         return;
     };
 
-    let mut partitions_by_producer = BTreeMap::new();
-    for entry in &listed {
-        // `until` polls a request before it checks the deadline, so it would still send it.
-        if Instant::now() >= deadline {
-            break;
-        }
-        let request = client.describe_transaction(&entry.transactional_id);
-        if let Ok(described) = until(deadline, request).await {
-            partitions_by_producer.insert(entry.producer_id, described.partitions);
-        }
-    }
+    let partitions_by_producer = describe_partitions(client, &listed, deadline).await;
 
     for (partition, transaction) in transactions {
         // Without the producer, which the leader has not reported, the state stays unknown.
@@ -358,12 +351,39 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
             None => continue,
         };
 
-        // A transaction that is not ongoing may merely have ended between the requests.
-        if is_ongoing || is_still_open(client, partition, transaction.first_offset, deadline).await
-        {
-            transaction.is_ongoing = Some(is_ongoing);
+        if is_ongoing {
+            transaction.is_ongoing = Some(true);
+            continue;
+        }
+
+        // The transaction may merely have ended between the requests, so the leader must confirm
+        // that it is open without a coordinator.
+        if is_still_open(client, partition, transaction.first_offset, deadline).await {
+            transaction.is_ongoing = Some(false);
         }
     }
+}
+
+/// Returns the partitions of each listed transaction, by producer id. Omits the transactions that
+/// cannot be described before the deadline.
+async fn describe_partitions(
+    client: &Client,
+    listed: &[TransactionListing],
+    deadline: Instant,
+) -> BTreeMap<i64, Vec<TopicPartition>> {
+    let mut partitions_by_producer = BTreeMap::new();
+    for entry in listed {
+        // `until` polls a request before it checks the deadline, so it would still send it.
+        if Instant::now() >= deadline {
+            break;
+        }
+
+        let request = client.describe_transaction(&entry.transactional_id);
+        if let Ok(described) = until(deadline, request).await {
+            partitions_by_producer.insert(entry.producer_id, described.partitions);
+        }
+    }
+    partitions_by_producer
 }
 
 /// Returns the open transactions that the reads have found, with their partitions.

@@ -2,9 +2,6 @@
 //! reads no clock.
 //!
 //! [`diagnose`] combines the current [`GroupView`], earlier [`Sample`]s and the [`BrokerFacts`].
-//! Several verdicts can apply at once, so the order of the checks in `Evidence::verdict` and
-//! `Evidence::progress` is their precedence.
-//!
 //! A sample has the offsets of the group at an earlier time, and a *trend* has the rates of writes
 //! and reads since then. The facts are commits, fetches and rebalances that only Ottla's brokers
 //! report.
@@ -19,6 +16,19 @@
 //!
 //! A group is *learning* while its coordinator has seen too few commits to know the commit
 //! interval. Stalls then have longer limits.
+//!
+//! Several verdicts can apply at once. `Evidence::progress_verdict` first judges the offsets alone,
+//! and takes the first of these that applies:
+//!
+//! 1. `Blocked`, if a transaction hangs.
+//! 2. `Stuck` or `NotCommitting`, if a partition is overdue.
+//! 3. `Current`, if no partition is behind and the whole lag is known.
+//! 4. `Waiting` or `Reading`, if open transactions or rare commits explain the lag.
+//! 5. `CatchingUp`, `Skewed`, `FallingBehind` or `Behind`, depending on the trend.
+//!
+//! In steps 2 and 5, `Throttled` replaces the verdict if a quota delays a member.
+//! `Evidence::verdict` then overrides the result if the consumers explain it: they fetch the same
+//! record repeatedly, have all left the group, or are rebalancing.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -33,15 +43,17 @@ use crate::transactions::HANGING_AGE_MIN;
 /// A group is current if its unread records are at most this old. Most consumers commit only every
 /// 5 s.
 pub(super) const CURRENT_MS: i64 = 15_000;
-/// A partition is stuck after this time without commit progress, or after this many commit
-/// intervals if that is longer.
+/// Minimum time without commit progress after which a partition is overdue.
 const STUCK_MS: i64 = 60_000;
+/// Minimum number of commit intervals without progress after which a partition is overdue.
 const STUCK_INTERVALS: i64 = 3;
+/// Minimum number of commit intervals for which a record is refetched before that is a failure.
+const REFETCH_INTERVALS: i64 = 2;
 /// Replaces [`STUCK_MS`] while the commit interval is unknown. It is the default of
 /// `max.poll.interval.ms`.
-const POLL_INTERVAL_MS: i64 = 300_000;
-/// Time for which consumers with an unknown commit interval may fetch without a commit.
-const UNCOMMITTED_MS: i64 = 900_000;
+const LEARNING_STUCK_MS: i64 = 300_000;
+/// Replaces [`STUCK_MS`] while the commit interval is unknown and the consumers are seen to fetch.
+const LEARNING_FETCHED_STUCK_MS: i64 = 900_000;
 /// A growing or skewed lag is a problem from this age on. Bursts and leader changes cause shorter
 /// delays.
 const LATE_MS: i64 = 60_000;
@@ -208,18 +220,11 @@ pub fn diagnose(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> D
     let verdict = evidence.verdict();
     let known_lag = group.known_lag();
 
-    // `evidence.trend` may be measured between past commits. For a group that has stopped
-    // advancing, only the samples show the current rates.
-    let trend = match verdict {
-        Verdict::Stuck { .. } | Verdict::Blocked { .. } | Verdict::Waiting { .. } => {
-            history.trend()
-        }
-        Verdict::Current => evidence.trend.or_else(|| history.trend()),
-        _ => evidence.trend,
-    };
+    let trend = evidence.reported_trend(&verdict);
     let catch_up_ms = match (known_lag, trend) {
         (Some(lag), Some(trend)) if trend.lag_change_per_second < 0.0 => {
-            Some((lag as f64 * 1000.0 / -trend.lag_change_per_second) as i64)
+            let catch_up_per_second = -trend.lag_change_per_second;
+            Some((lag as f64 * 1000.0 / catch_up_per_second) as i64)
         }
         _ => None,
     };
@@ -248,11 +253,19 @@ struct Stall<'a> {
     duration_ms: i64,
 }
 
+/// A stall in which the consumer fetches the same record repeatedly.
+struct RefetchStall<'a> {
+    stall: Stall<'a>,
+    /// Offset of that record.
+    offset: i64,
+}
+
 /// The inputs of a verdict.
 struct Evidence<'a> {
     group: &'a GroupView,
     history: &'a History<'a>,
     facts: &'a BrokerFacts,
+    /// Measured between the commits if the group commits rarely, and otherwise from the samples.
     trend: Option<Trend>,
     /// The partitions with lag, without those of topics that the group has stopped subscribing to.
     lagging: Vec<&'a PartitionView>,
@@ -279,13 +292,29 @@ impl<'a> Evidence<'a> {
         }
     }
 
+    /// Returns the trend that is shown with a verdict.
+    fn reported_trend(&self, verdict: &Verdict) -> Option<Trend> {
+        match verdict {
+            // `self.trend` may be measured between past commits. For a group that has stopped
+            // advancing, only the samples show the current rates.
+            Verdict::Stuck { .. } | Verdict::Blocked { .. } | Verdict::Waiting { .. } => {
+                self.history.trend()
+            }
+            Verdict::Current => self.trend.or_else(|| self.history.trend()),
+            _ => self.trend,
+        }
+    }
+
+    /// Returns the verdict of the offsets, unless the state of the consumers explains it.
     fn verdict(&self) -> Verdict {
-        // A consumer that crashes on a record also causes rebalances, and leaves the group empty.
-        if let Some(stuck) = self.refetching() {
+        // This check comes first, because a consumer that crashes on a record also causes
+        // rebalances, and leaves the group empty.
+        if let Some(stuck) = self.refetching_verdict() {
             return stuck;
         }
 
-        let progress = self.progress();
+        // A hanging transaction blocks the group whatever its members do.
+        let progress = self.progress_verdict();
         if matches!(progress, Verdict::Blocked { .. }) {
             return progress;
         }
@@ -293,82 +322,79 @@ impl<'a> Evidence<'a> {
             return Verdict::NoMembers;
         }
 
-        let is_problem = matches!(
-            progress,
-            Verdict::Stuck { .. }
-                | Verdict::NotCommitting { .. }
-                | Verdict::Skewed { .. }
-                | Verdict::FallingBehind
-        );
         if let Some(recent) = &self.facts.rebalances
             && recent.count >= FREQUENT_REBALANCES
-            && (is_problem || self.lacks_commits(&progress))
+            && self.may_be_due_to_rebalances(&progress)
         {
             let rebalances = Some(recent.clone());
             return Verdict::Rebalancing { rebalances };
         }
 
         // A single rebalance must not hide a problem.
-        if is_rebalancing(GroupState::parse(self.group.state)) && !is_problem {
+        if is_rebalancing(GroupState::parse(self.group.state)) && !is_consumer_problem(&progress) {
             return Verdict::Rebalancing { rebalances: None };
         }
         progress
     }
 
-    /// Returns whether the group fails to commit, although the verdict `progress` reports no
-    /// problem. Either a stall exceeds the usual commit interval but not yet the longer limit of a
-    /// learning group, or the group has no known lag at all although its topics have records.
-    fn lacks_commits(&self, progress: &Verdict) -> bool {
+    /// Returns whether the group shows a symptom that frequent rebalances can cause.
+    fn may_be_due_to_rebalances(&self, progress: &Verdict) -> bool {
         match progress {
+            // A learning group can be stalled for longer than usual without being overdue yet.
             Verdict::Behind | Verdict::Reading { .. } => self
-                .behind()
-                .any(|partition| self.stalled_ms(partition) >= self.usual_stall_max_ms()),
+                .partitions_behind()
+                .any(|partition| self.consumer_stall_ms(partition) >= self.usual_stall_max_ms()),
+            // The topics have records, but the group has not managed to commit an offset.
             Verdict::Unknown => {
-                let has_records = |partition: &PartitionView| partition.end > Some(0);
+                let has_records =
+                    |partition: &PartitionView| partition.end.is_some_and(|end| end > 0);
                 self.group.known_lag().is_none() && self.group.partitions.iter().any(has_records)
             }
-            _ => false,
+            _ => is_consumer_problem(progress),
         }
     }
 
-    /// Returns the verdict without regard to rebalances.
-    fn progress(&self) -> Verdict {
+    /// Returns the verdict of the offsets, without regard to the membership of the group.
+    fn progress_verdict(&self) -> Verdict {
         let is_blocked = |wait: &Verdict| matches!(wait, Verdict::Blocked { .. });
         if let Some(blocked) = self.transaction_waits().find(is_blocked) {
             return blocked;
         }
 
         // A quota can cause a stall, so it takes precedence.
-        if let Some(stuck) = self.stuck() {
-            return self.throttled().unwrap_or(stuck);
+        if let Some(stuck) = self.stuck_verdict() {
+            return self.throttled_verdict().unwrap_or(stuck);
         }
 
-        if self.behind().next().is_none() {
-            return self.verdict_without_delay();
+        if self.partitions_behind().next().is_none() {
+            return self.verdict_if_none_behind();
         }
 
         // Short transactions and rare commits explain a lag without being a problem.
-        let is_late = self.behind().any(|partition| self.is_late(partition));
+        let is_late = self
+            .partitions_behind()
+            .any(|partition| self.is_late(partition));
         if !is_late && let Some(waiting) = self.transaction_waits().next() {
             return waiting;
         }
-        if let Some(reading) = self.reading() {
+        if let Some(reading) = self.reading_verdict() {
             return reading;
         }
 
-        self.throttled()
+        self.throttled_verdict()
             .unwrap_or_else(|| self.verdict_from_trend(is_late))
     }
 
     /// Returns the verdict of a group in which no partition is behind.
-    fn verdict_without_delay(&self) -> Verdict {
+    fn verdict_if_none_behind(&self) -> Verdict {
         let is_unknown =
             |partition: &PartitionView| has_unknown_end(partition) || is_past_end(partition);
         if self.group.known_lag().is_none() || self.group.partitions.iter().any(is_unknown) {
             return Verdict::Unknown;
         }
 
-        // `lagging` omits the topics that no member reads.
+        // The checks of the partitions ignore the topics that no member reads. Their lag never
+        // shrinks, so a group with such a topic is not current.
         if unassigned_topics(self.group).is_empty() {
             Verdict::Current
         } else {
@@ -387,27 +413,30 @@ impl<'a> Evidence<'a> {
             // Replayed records have old timestamps, so the lag must also exceed the writes between
             // two commits.
             let recent_writes = (trend.written_per_second * CURRENT_MS as f64 / 1000.0) as i64;
-            let has_backlog = self.group.known_lag() > Some(recent_writes);
+            let has_backlog = self
+                .group
+                .known_lag()
+                .is_some_and(|lag| lag > recent_writes);
             if is_late && has_backlog && trend.lag_change_per_second > 0.0 {
-                return self.skewed().unwrap_or(Verdict::FallingBehind);
+                return self.skewed_verdict().unwrap_or(Verdict::FallingBehind);
             }
         }
 
         // With rare commits, the lag of a partition mostly shows when it was last committed, so an
         // uneven lag is no evidence of skew.
         if is_late && !self.facts.commits_rarely(self.group.time_ms) {
-            return self.skewed().unwrap_or(Verdict::Behind);
+            return self.skewed_verdict().unwrap_or(Verdict::Behind);
         }
         Verdict::Behind
     }
 
-    fn throttled(&self) -> Option<Verdict> {
+    fn throttled_verdict(&self) -> Option<Verdict> {
         let throttle = self.facts.throttle.clone()?;
         Some(Verdict::Throttled { throttle })
     }
 
     /// Returns the partitions that are not current.
-    fn behind(&self) -> impl Iterator<Item = &'a PartitionView> {
+    fn partitions_behind(&self) -> impl Iterator<Item = &'a PartitionView> {
         self.lagging
             .iter()
             .copied()
@@ -422,14 +451,16 @@ impl<'a> Evidence<'a> {
         !self.is_held(partition) && partition.time_lag_ms.is_none_or(|age_ms| age_ms > LATE_MS)
     }
 
-    /// Returns for how long a partition has had readable records without commit progress.
-    fn stalled_ms(&self, partition: &PartitionView) -> i64 {
+    /// Returns for how long a partition has had readable records without commit progress. A wait at
+    /// an open transaction does not count. The coordinator's figure is preferred to the samples,
+    /// because it also leaves out earlier waits at transactions.
+    fn consumer_stall_ms(&self, partition: &PartitionView) -> i64 {
         if self.is_held(partition) {
             return 0;
         }
         partition
             .stalled_ms
-            .or_else(|| self.history.stalled_ms(partition))
+            .or_else(|| self.history.observed_stall_ms(partition))
             .unwrap_or(0)
     }
 
@@ -441,67 +472,76 @@ impl<'a> Evidence<'a> {
             .max(STUCK_MS)
     }
 
-    /// Returns whether a stall exceeds both a fixed limit and the usual stall of the group. The
-    /// fixed limit is longer while the group is learning, because it may simply commit rarely, and
-    /// longest if its consumers are seen to fetch.
+    /// Returns whether a stall exceeds both a fixed limit and the usual stall of the group.
     fn is_overdue(&self, partition: &PartitionView) -> bool {
-        let limit_ms = match (self.facts.is_learning(), self.facts.is_fetched(partition)) {
-            (true, true) => UNCOMMITTED_MS,
-            (true, false) => POLL_INTERVAL_MS,
-            (false, _) => STUCK_MS,
+        // A learning group may simply commit rarely, especially if its consumers are seen to fetch.
+        let limit_ms = if !self.facts.is_learning() {
+            STUCK_MS
+        } else if self.facts.is_fetched(partition) {
+            LEARNING_FETCHED_STUCK_MS
+        } else {
+            LEARNING_STUCK_MS
         };
-        self.stalled_ms(partition) >= limit_ms.max(self.usual_stall_max_ms())
+        self.consumer_stall_ms(partition) >= limit_ms.max(self.usual_stall_max_ms())
     }
 
     /// Returns [`Verdict::Stuck`] if a consumer has fetched the same unread record for too long.
-    fn refetching(&self) -> Option<Verdict> {
-        let refetched: Vec<(Stall<'a>, i64)> = self
+    fn refetching_verdict(&self) -> Option<Verdict> {
+        let refetches: Vec<RefetchStall<'a>> = self
             .group
             .partitions
             .iter()
             .filter_map(|partition| self.refetch_stall(partition))
             .collect();
 
-        let &(longest, offset) = refetched
+        let longest = refetches
             .iter()
-            .max_by_key(|(stall, _)| stall.duration_ms)?;
-        Some(longest.verdict(offset, refetched.len(), StallCause::Refetching))
+            .max_by_key(|refetch| refetch.stall.duration_ms)?;
+        Some(
+            longest
+                .stall
+                .verdict(longest.offset, refetches.len(), StallCause::Refetching),
+        )
     }
 
-    /// Returns the stall of a partition that is fetched repeatedly, with the offset to report.
-    fn refetch_stall(&self, partition: &'a PartitionView) -> Option<(Stall<'a>, i64)> {
+    /// Returns the stall of a partition in which an unread record has been refetched for too long.
+    fn refetch_stall(&self, partition: &'a PartitionView) -> Option<RefetchStall<'a>> {
         let refetch = self.facts.refetches.get(&partition.name())?;
-        let is_unread = partition
+        let has_passed_record = partition
             .offset
-            .is_none_or(|offset| offset <= refetch.offset && partition.has_lag());
-        if !is_unread || self.is_held(partition) {
+            .is_some_and(|committed| committed > refetch.offset || !partition.has_lag());
+        if has_passed_record || self.is_held(partition) {
             return None;
         }
 
-        let next_offset = partition.first_unread.or(partition.offset);
-        let (offset, limit_ms) = match next_offset {
-            // The consumer fetches the first unread record.
-            Some(next_offset) if next_offset >= refetch.offset => (next_offset, CURRENT_MS),
-            // The consumer is ahead of its committed offset, or the group has none.
-            _ => (refetch.offset, STUCK_MS),
+        // The evidence is strongest if the repeated fetch returns the first unread record. A
+        // consumer that is ahead of its committed offset, or has none, gets more time.
+        let first_unread = partition.first_unread.or(partition.offset);
+        let refetched_first_unread = first_unread.filter(|offset| *offset >= refetch.offset);
+        let limit_ms = if refetched_first_unread.is_some() {
+            CURRENT_MS
+        } else {
+            STUCK_MS
         };
 
         // Some consumers delay records on purpose, by fetching each one again until it is due. They
         // do so for about one commit interval, so only a much longer time indicates a failure.
-        let usual_ms = self.facts.commit_interval_ms().saturating_mul(2);
+        let usual_ms = self
+            .facts
+            .commit_interval_ms()
+            .saturating_mul(REFETCH_INTERVALS);
         let refetched_ms = refetch.last_ms.saturating_sub(refetch.first_ms);
         if refetched_ms < limit_ms.max(usual_ms) {
             return None;
         }
 
-        let duration_ms = self.stalled_ms(partition).max(refetched_ms);
-        Some((
-            Stall {
+        Some(RefetchStall {
+            stall: Stall {
                 partition,
-                duration_ms,
+                duration_ms: self.consumer_stall_ms(partition).max(refetched_ms),
             },
-            offset,
-        ))
+            offset: refetched_first_unread.unwrap_or(refetch.offset),
+        })
     }
 
     /// Returns the verdict of each partition that waits at an open transaction.
@@ -515,14 +555,16 @@ impl<'a> Evidence<'a> {
     /// partition for more than [`CURRENT_MS`].
     fn wait_at_transaction(&self, view: &PartitionView) -> Option<Verdict> {
         let transaction = view.open_transaction.clone()?;
-        let stalled_ms = self.history.stalled_ms(view);
-        // `None` is less than any duration, so one known value suffices.
-        let waited_ms = stalled_ms.max(view.time_lag_ms)?;
+
+        // The wait is the observed stall or the age of the first unread record, whichever is
+        // longer. An unknown value is no evidence of a wait.
+        let observed_ms = self.history.observed_stall_ms(view).unwrap_or(0);
+        let waited_ms = observed_ms.max(view.time_lag_ms.unwrap_or(0));
         if waited_ms <= CURRENT_MS || self.history.is_recent(view, CURRENT_MS) {
             return None;
         }
 
-        let is_hanging = self.is_hanging(&transaction, waited_ms, stalled_ms);
+        let is_hanging = self.is_hanging(&transaction, waited_ms, observed_ms);
         let topic = view.topic.clone();
         let partition = view.partition;
         if is_hanging {
@@ -541,35 +583,29 @@ impl<'a> Evidence<'a> {
     }
 
     /// Returns whether the group has waited too long at a transaction that no coordinator will end.
-    /// `stalled_ms` is the part of the wait that the samples confirm.
-    fn is_hanging(
-        &self,
-        transaction: &OpenTransaction,
-        waited_ms: i64,
-        stalled_ms: Option<i64>,
-    ) -> bool {
+    ///
+    /// `waited_ms` can be too long, because a new record can have an old timestamp. `observed_ms`
+    /// is the part of the wait that samples confirm.
+    fn is_hanging(&self, transaction: &OpenTransaction, waited_ms: i64, observed_ms: i64) -> bool {
         let hanging_ms = HANGING_AGE_MIN.as_millis() as i64;
-        let is_stalled_beyond = |limit_ms: i64| stalled_ms.is_some_and(|ms| ms > limit_ms);
 
-        match transaction.is_ongoing {
-            // A coordinator will end the transaction.
-            Some(true) => false,
-            // No coordinator lists the transaction, but that is no proof: coordinators list only
-            // the ids that the user may describe, and `waited_ms` can come from an old timestamp in
-            // a new record. The samples must therefore confirm the wait. A group without members
-            // has no samples. For such a group, it suffices that the user may read the brokers'
-            // observations.
-            Some(false) => {
-                let is_unsampled = self.group.members.is_empty() && self.facts.commits.is_some();
-                waited_ms > hanging_ms && (is_unsampled || is_stalled_beyond(CURRENT_MS))
-            }
-            // The state of the transaction is unknown, so the samples must show the whole wait.
-            None => is_stalled_beyond(hanging_ms),
+        // If the state of the transaction is unknown, the samples must show the whole wait.
+        let Some(is_listed_by_coordinator) = transaction.is_ongoing else {
+            return observed_ms > hanging_ms;
+        };
+        if is_listed_by_coordinator || waited_ms <= hanging_ms {
+            return false;
         }
+
+        // Coordinators list only the transactions that the user may describe, so a missing one is
+        // no proof, and the samples must confirm the wait. A group without members has no samples.
+        // For such a group, it suffices that the user may read the brokers' observations.
+        let has_broker_facts = self.facts.commits.is_some();
+        observed_ms > CURRENT_MS || (self.group.members.is_empty() && has_broker_facts)
     }
 
     /// Returns [`Verdict::Stuck`] or [`Verdict::NotCommitting`] if partitions are overdue.
-    fn stuck(&self) -> Option<Verdict> {
+    fn stuck_verdict(&self) -> Option<Verdict> {
         let stalls = self.unexplained_stalls();
         let longest = *stalls
             .iter()
@@ -604,7 +640,7 @@ impl<'a> Evidence<'a> {
         let mut backlogs: HashMap<&Option<String>, i64> = HashMap::new();
 
         for &partition in &self.lagging {
-            let duration_ms = self.stalled_ms(partition);
+            let duration_ms = self.consumer_stall_ms(partition);
             if self.is_overdue(partition) {
                 stalls.push(Stall {
                     partition,
@@ -619,28 +655,36 @@ impl<'a> Evidence<'a> {
         // A slow consumer processes all fetched records of one partition before it turns to the
         // next. Its other partitions have no commits in the meantime, although the consumer is
         // working. Such a stall counts only if its lag is far larger than the backlog.
-        stalls.retain(|stall| match backlogs.get(&stall.partition.member) {
-            Some(backlog) => stall.partition.lag > Some(backlog.saturating_mul(BACKLOG_FACTOR)),
-            None => true,
+        stalls.retain(|stall| {
+            let Some(backlog) = backlogs.get(&stall.partition.member) else {
+                return true;
+            };
+            let explained_lag_max = backlog.saturating_mul(BACKLOG_FACTOR);
+            stall
+                .partition
+                .lag
+                .is_some_and(|lag| lag > explained_lag_max)
         });
         stalls
     }
 
-    /// Returns whether a member is working through old records of a partition. If the first unread
-    /// record is much older than the stall, the member has committed since that record was written.
+    /// Returns whether a member is working through old records of a partition.
     fn has_active_backlog(&self, partition: &PartitionView, stalled_ms: i64) -> bool {
-        let age_min_ms = stalled_ms.saturating_add(CURRENT_MS);
-        partition
-            .time_lag_ms
-            .is_some_and(|age_ms| age_ms > age_min_ms)
-            && !self.is_held(partition)
+        let Some(first_unread_age_ms) = partition.time_lag_ms else {
+            return false;
+        };
+
+        // The stall began with the last commit. If the first unread record is much older than that,
+        // the member was already behind when it committed.
+        let was_behind_at_commit = first_unread_age_ms > stalled_ms.saturating_add(CURRENT_MS);
+        was_behind_at_commit && !self.is_held(partition)
     }
 
     /// Returns [`Verdict::Reading`] if the lag only exists because the consumers commit rarely.
     ///
     /// Fetches near the log end do not suffice for this verdict, because the client of a slow
     /// application prefetches.
-    fn reading(&self) -> Option<Verdict> {
+    fn reading_verdict(&self) -> Option<Verdict> {
         let may_commit_rarely =
             self.facts.is_learning() || self.facts.commit_interval_ms() > CURRENT_MS;
         let trend = self.facts.trend_of_commits();
@@ -649,29 +693,40 @@ impl<'a> Evidence<'a> {
             return None;
         }
 
-        let lag_max = self.behind().filter_map(|partition| partition.lag).max()?;
-        // A partition only waits for a commit if the fetches are much closer to the log end than
-        // the committed offsets are: within half of the largest lag.
-        let awaits_commit = |partition: &PartitionView| {
-            let fetch_lag = self.facts.fetch_lags.get(&partition.topic);
-            let is_near_end = fetch_lag.is_some_and(|lag| *lag <= lag_max.unsigned_abs() / 2);
-            // A late partition without a stall is being committed and still has old records, so it
-            // has a real backlog.
-            is_near_end && (self.stalled_ms(partition) > 0 || !self.is_late(partition))
-        };
-        if !self.behind().all(awaits_commit) {
+        let lag_max = self
+            .partitions_behind()
+            .filter_map(|partition| partition.lag)
+            .max()?;
+        let all_await_commit = self
+            .partitions_behind()
+            .all(|partition| self.awaits_commit(partition, lag_max));
+        if !all_await_commit {
             return None;
         }
 
         let uncommitted_ms = self
-            .behind()
-            .map(|partition| self.stalled_ms(partition))
+            .partitions_behind()
+            .map(|partition| self.consumer_stall_ms(partition))
             .max()?;
         (uncommitted_ms > 0).then_some(Verdict::Reading { uncommitted_ms })
     }
 
+    /// Returns whether the records of a partition appear to be read, but not committed yet.
+    /// `lag_max` is the largest lag of the partitions that are behind.
+    fn awaits_commit(&self, partition: &PartitionView, lag_max: i64) -> bool {
+        // The fetches must be much closer to the log end than the committed offsets are.
+        let fetch_lag = self.facts.fetch_lags.get(&partition.topic);
+        let fetches_near_end = fetch_lag.is_some_and(|lag| *lag <= lag_max.unsigned_abs() / 2);
+
+        // A partition that is being committed and still has old records has a real backlog.
+        let is_stalled = self.consumer_stall_ms(partition) > 0;
+        let has_backlog = !is_stalled && self.is_late(partition);
+
+        fetches_near_end && !has_backlog
+    }
+
     /// Returns [`Verdict::Skewed`] if one late partition has most of the lag.
-    fn skewed(&self) -> Option<Verdict> {
+    fn skewed_verdict(&self) -> Option<Verdict> {
         let with_known_lag = self
             .group
             .partitions
@@ -682,7 +737,7 @@ impl<'a> Evidence<'a> {
         }
 
         let largest = self
-            .behind()
+            .partitions_behind()
             .filter(|partition| self.is_late(partition))
             .max_by_key(|partition| partition.lag)?;
         let lag = largest.lag?;
@@ -738,6 +793,17 @@ pub(super) fn unassigned_topics(group: &GroupView) -> BTreeSet<&str> {
         .collect()
 }
 
+/// Returns whether a verdict says that the consumers fail or are too slow.
+fn is_consumer_problem(verdict: &Verdict) -> bool {
+    matches!(
+        verdict,
+        Verdict::Stuck { .. }
+            | Verdict::NotCommitting { .. }
+            | Verdict::Skewed { .. }
+            | Verdict::FallingBehind
+    )
+}
+
 fn is_rebalancing(state: GroupState) -> bool {
     matches!(
         state,
@@ -755,5 +821,8 @@ pub(super) fn has_unknown_end(partition: &PartitionView) -> bool {
 
 /// Returns whether the committed offset is after the end offset.
 pub(super) fn is_past_end(partition: &PartitionView) -> bool {
-    partition.end.is_some() && partition.offset > partition.end
+    match (partition.offset, partition.end) {
+        (Some(committed), Some(end)) => committed > end,
+        _ => false,
+    }
 }

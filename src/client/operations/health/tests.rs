@@ -1,6 +1,10 @@
 //! Tests of the health check, on invented states.
 
 use ottla_base::Uuid;
+use ottla_client::quorum::{Quorum, QuorumReplica};
+use ottla_client::repairs::Status;
+use ottla_client::{Partition, Reassignment, Topic};
+use ottla_config::balancer::Directive;
 
 use super::*;
 
@@ -127,13 +131,7 @@ fn a_voter_with_a_new_disk_is_not_reported_as_down() {
         quorum.observers.push(quorum.voters[2].clone());
         quorum.observers[0].last_fetch_ms = Some(observer_ms);
 
-        let mut problems = Vec::new();
-        check_quorum(
-            &quorum,
-            &State::default(),
-            &mut problems,
-            &mut BTreeMap::new(),
-        );
+        let problems = voters::problems(&quorum, &State::default());
         assert!(problems[0].message.contains(expected), "{problems:?}");
     }
 }
@@ -151,7 +149,7 @@ fn missing_permissions_are_reported() {
 #[test]
 fn a_broker_that_does_not_report_its_damage_is_not_checked() {
     let health = Health::of(&State {
-        without_repairs: vec![1, 2],
+        repair_status_failures: vec![1, 2],
         unresponsive: vec![1],
         ..State::default()
     });

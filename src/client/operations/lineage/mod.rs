@@ -139,20 +139,25 @@ impl Node {
 
 /// Removes a trailing hyphen and UUID.
 fn without_uuid(id: &str) -> &str {
-    match id.split_at_checked(id.len().saturating_sub(UUID_LENGTH)) {
-        Some((name, uuid)) if Uuid::try_parse(uuid).is_ok() => name.strip_suffix('-').unwrap_or(id),
-        _ => id,
+    let uuid_start = id.len().saturating_sub(UUID_LENGTH);
+    let Some((prefix, uuid)) = id.split_at_checked(uuid_start) else {
+        return id;
+    };
+    if Uuid::try_parse(uuid).is_err() {
+        return id;
     }
+    prefix.strip_suffix('-').unwrap_or(id)
 }
 
 /// Returns the connector to which all instances of an application belong.
 fn connector_name(application: &Application) -> Option<&str> {
-    let mut names = application
-        .instances
+    let (first, others) = application.instances.split_first()?;
+    let name = connector_of_task(&first.client_id)?;
+
+    let is_shared_by_all = others
         .iter()
-        .map(|instance| connector_of_task(&instance.client_id));
-    let first = names.next()??;
-    names.all(|name| name == Some(first)).then_some(first)
+        .all(|instance| connector_of_task(&instance.client_id) == Some(name));
+    is_shared_by_all.then_some(name)
 }
 
 /// Returns the name of the connector in the client id of one of its tasks.
@@ -181,15 +186,7 @@ impl Lineage {
         let mut lineage = Self::default();
 
         for connector in connectors {
-            let node = Node::new(
-                NodeKind::Connector,
-                &connector.name,
-                Some(&connector.cluster),
-            );
-            for (direction, topic) in &connector.topics {
-                lineage.add(topic, *direction, &node, Evidence::Connect);
-            }
-            lineage.add_member(&connector.group, &node);
+            lineage.add_connector(connector);
         }
 
         // A producer that commits the offsets of a group in its transactions is part of the group's
@@ -200,7 +197,9 @@ impl Lineage {
         for application in others {
             let node = Node::of(application, connectors);
             lineage.add_application(application, &node);
-            lineage.add_member(&application.groups, &node);
+            for group in &application.groups {
+                lineage.add_member(group, &node);
+            }
         }
         for producer in producers {
             let consumer = producer
@@ -217,19 +216,29 @@ impl Lineage {
         lineage
     }
 
-    fn add_member<'a>(&mut self, groups: impl IntoIterator<Item = &'a String>, node: &Node) {
-        for group in groups {
-            self.by_group
-                .entry(group.clone())
-                .or_default()
-                .insert(node.clone());
+    fn add_connector(&mut self, connector: &Connector) {
+        let node = Node::new(
+            NodeKind::Connector,
+            &connector.name,
+            Some(&connector.cluster),
+        );
+        for (direction, topic) in &connector.topics {
+            self.add(topic, *direction, &node, Evidence::Connect);
+        }
+        if let Some(group) = &connector.group {
+            self.add_member(group, &node);
         }
     }
 
+    fn add_member(&mut self, group: &str, node: &Node) {
+        let members = self.by_group.entry(group.to_owned()).or_default();
+        members.insert(node.clone());
+    }
+
     fn add_application(&mut self, application: &Application, node: &Node) {
-        for (direction, topic, bytes_per_second, last_seen_ms) in successful_rows(application) {
-            let flow = self.add(topic, direction, node, Evidence::Requests);
-            flow.add_requests(bytes_per_second, last_seen_ms);
+        for row in successful_rows(application) {
+            let flow = self.add(row.topic, row.direction, node, Evidence::Requests);
+            flow.add_requests(row.bytes_per_second, row.last_seen_ms);
         }
     }
 
@@ -302,39 +311,42 @@ impl Lineage {
     }
 }
 
-/// Returns the direction, topic, rate in bytes per second and last time of the writes and reads
-/// that have not all failed.
-pub fn successful_rows(
-    application: &Application,
-) -> impl Iterator<Item = (Direction, &str, f64, i64)> {
+/// The writes or the reads of one application in one topic.
+pub struct Traffic<'a> {
+    pub direction: Direction,
+    pub topic: &'a str,
+    pub bytes_per_second: f64,
+    pub last_seen_ms: i64,
+}
+
+/// Returns the writes and reads of an application, except for those whose requests have all failed.
+pub fn successful_rows(application: &Application) -> impl Iterator<Item = Traffic<'_>> {
     let writes = application
         .writes
         .iter()
         .filter(|row| row.batches > 0)
         .filter_map(|row| {
-            let topic = row.topic.as_deref()?;
-            Some((
-                Direction::Writes,
-                topic,
-                row.bytes_per_second,
-                row.last_seen_ms,
-            ))
+            Some(Traffic {
+                direction: Direction::Writes,
+                topic: row.topic.as_deref()?,
+                bytes_per_second: row.bytes_per_second,
+                last_seen_ms: row.last_seen_ms,
+            })
         });
 
-    // A consumer of an idle topic receives no bytes. Its fetches have succeeded if they have a lag,
-    // which share groups never have, or if none has failed.
+    // A consumer of an idle topic receives no bytes, but a successful fetch still measures its lag.
+    // The fetches of share groups measure no lag, so the absence of errors counts as well.
     let reads = application
         .reads
         .iter()
         .filter(|row| row.bytes > 0 || row.lag_max.is_some() || row.errors.is_empty())
         .filter_map(|row| {
-            let topic = row.topic.as_deref()?;
-            Some((
-                Direction::Reads,
-                topic,
-                row.bytes_per_second,
-                row.last_seen_ms,
-            ))
+            Some(Traffic {
+                direction: Direction::Reads,
+                topic: row.topic.as_deref()?,
+                bytes_per_second: row.bytes_per_second,
+                last_seen_ms: row.last_seen_ms,
+            })
         });
 
     writes.chain(reads)

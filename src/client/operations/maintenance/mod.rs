@@ -97,16 +97,21 @@ pub async fn list(client: &Client) -> Result<Vec<InMaintenance>, ClientError> {
             continue;
         };
 
-        let expiry_ms = match config.value.as_deref().map(Maintenance::parse) {
-            Some(Some(maintenance)) if maintenance.expiry_ms > now_ms() => {
-                Some(maintenance.expiry_ms)
-            }
-            // The directive has expired or is invalid.
-            Some(_) => continue,
-            // Apache Kafka hides the value.
-            None => None,
+        // Apache Kafka hides the value.
+        let Some(value) = config.value.as_deref() else {
+            nodes.push(InMaintenance {
+                id,
+                expiry_ms: None,
+            });
+            continue;
         };
-        nodes.push(InMaintenance { id, expiry_ms });
+
+        if let Some(maintenance) = Maintenance::parse(value)
+            && maintenance.expiry_ms > now_ms()
+        {
+            let expiry_ms = Some(maintenance.expiry_ms);
+            nodes.push(InMaintenance { id, expiry_ms });
+        }
     }
     Ok(nodes)
 }
@@ -218,12 +223,12 @@ async fn lock(
 
     let mut changes = Vec::new();
     for &id in nodes {
-        // `current_expiries_ms` lets the caller renew a maintenance without shortening it.
-        // The controller checks only values that change, so the new expiry must differ from the
-        // current one.
-        let expiry_ms_min = current_expiries_ms
-            .get(&id)
-            .map_or(0, |current_ms| current_ms.saturating_add(1));
+        // A renewal must not shorten a maintenance. It must also change the value, because the
+        // controller checks only values that change.
+        let expiry_ms_min = match current_expiries_ms.get(&id) {
+            Some(current_ms) => current_ms.saturating_add(1),
+            None => 0,
+        };
         let maintenance = Maintenance {
             expiry_ms: requested_expiry_ms.max(expiry_ms_min),
             allows_unavailable: terms.allows_unavailable,
@@ -238,9 +243,8 @@ async fn lock(
     {
         Ok(()) => Ok(requested_expiry_ms),
         Err(ClientError::Api(error)) if error.code == ErrorCode::PolicyViolation => {
-            // The controller's check has failed. Its response does not say whether waiting helps,
-            // but callers have already run the same check, which reports the permanent obstacles
-            // that it can see.
+            // The controller has refused, but does not say whether waiting helps. The obstacle
+            // counts as temporary, because the caller's own check has found no permanent one.
             let obstacle = Obstacle {
                 is_permanent: false,
                 reason: error.message,
@@ -388,12 +392,16 @@ impl LeaderReturn {
         }
 
         // If fewer leaders are away than expected, the controller is returning them itself.
-        let is_stalled = self
+        let is_controller_idle = self
             .expected_away
             .is_some_and(|expected| away.len() >= expected);
+
+        // The count is stored before the election, so that it also applies if the election fails.
         self.expected_away = Some(away.len());
-        if is_stalled && let Some(batch) = away.chunks(RETURNED_MAX).next() {
-            self.elect(client, batch).await?;
+        if is_controller_idle {
+            let batch = &away[..away.len().min(RETURNED_MAX)];
+            let settled = self.elect(client, batch).await?;
+            self.expected_away = Some(away.len().saturating_sub(settled));
         }
 
         let count = count(away.len(), "leader");
@@ -402,11 +410,13 @@ impl LeaderReturn {
         )))
     }
 
+    /// Elects the preferred leaders of a batch. Returns the number of partitions that are
+    /// *settled*: their leader has returned, or the controller has refused the election.
     async fn elect(
         &mut self,
         client: &Client,
         batch: &[TopicPartition],
-    ) -> Result<(), ClientError> {
+    ) -> Result<usize, ClientError> {
         let results = client
             .elect_leaders(Election::Preferred, Some(batch))
             .await?;
@@ -423,13 +433,11 @@ impl LeaderReturn {
                 Err(_) => {}
             }
         }
-
-        self.expected_away = self.expected_away.map(|away| away.saturating_sub(settled));
-        Ok(())
+        Ok(settled)
     }
 }
 
-/// One wait for a condition.
+/// One running wait for a condition, within the limit that its [`Waiting`] sets.
 struct Wait<'a> {
     waiting: Waiting<'a>,
     start: Instant,

@@ -72,6 +72,19 @@ pub struct Step {
     watches: Vec<Watch>,
 }
 
+/// Reason why an attempt to begin a step has failed.
+enum StepFailure {
+    /// The check of this client has passed, but the controller has refused the directives.
+    Refused(MaintenanceError),
+    Other(MaintenanceError),
+}
+
+impl From<MaintenanceError> for StepFailure {
+    fn from(error: MaintenanceError) -> Self {
+        Self::Other(error)
+    }
+}
+
 impl Roll {
     /// Selects and orders the nodes, without changing the cluster. Fails if one of them could never
     /// be stopped.
@@ -125,10 +138,17 @@ impl Roll {
         let mut may_group = self.options.by_rack;
 
         loop {
-            match self.try_step(client, &mut may_group).await {
+            let error = match self.try_step(client, may_group).await {
                 Ok(step) => return Ok(step),
-                Err(error) => wait.pause(error, CHECK_INTERVAL).await?,
-            }
+                // The controller also sees the topics that the user may not describe. It would
+                // refuse the same nodes again, so further attempts take a single node.
+                Err(StepFailure::Refused(error)) => {
+                    may_group = false;
+                    error
+                }
+                Err(StepFailure::Other(error)) => error,
+            };
+            wait.pause(error, CHECK_INTERVAL).await?;
         }
     }
 
@@ -163,30 +183,18 @@ impl Roll {
         end(client, &self.locked).await
     }
 
-    /// Begins the maintenance of the next nodes if they can be stopped now. A refusal by the
-    /// controller clears `may_group`, which limits further attempts to a single node.
-    async fn try_step(
-        &mut self,
-        client: &Client,
-        may_group: &mut bool,
-    ) -> Result<Step, MaintenanceError> {
+    /// Begins the maintenance of the next nodes if they can be stopped now.
+    async fn try_step(&mut self, client: &Client, may_group: bool) -> Result<Step, StepFailure> {
         let view = View::read(client).await?;
 
         // The active controller may have changed.
         sort(&mut self.pending, &view, self.options.by_rack);
-        let nodes = self.next_nodes(&view, *may_group)?;
-        let ids: Vec<i32> = nodes.iter().map(|node| node.id).collect();
+        let nodes = self.next_nodes(&view, may_group)?;
+        let ids = ids_of(&nodes);
 
         let watches = try_join_all(ids.iter().map(|id| Watch::start(client, &view, *id))).await?;
 
-        let result = self.lock_nodes(client, &view, &ids).await;
-        if matches!(result, Err(MaintenanceError::Pending(_))) {
-            // The check of this client has passed, but the controller also sees the topics that
-            // the user may not describe. It would refuse the same nodes again.
-            *may_group = false;
-        }
-        result?;
-
+        self.lock_nodes(client, &view, &ids).await?;
         Ok(Step { nodes, watches })
     }
 
@@ -196,7 +204,7 @@ impl Roll {
         client: &Client,
         view: &View,
         ids: &[i32],
-    ) -> Result<(), MaintenanceError> {
+    ) -> Result<(), StepFailure> {
         // Record the nodes before the request. If the controller accepts it but the response is
         // lost, `abandon` must still delete their directives.
         let count_before = self.locked.len();
@@ -204,12 +212,16 @@ impl Roll {
         let new_ids: Vec<i32> = ids.iter().copied().filter(is_new).collect();
         self.locked.extend(new_ids);
 
-        let result = lock(client, ids, self.options.terms, &view.expiries_ms).await;
-        if matches!(result, Err(MaintenanceError::Pending(_))) {
-            // The controller has written no directive, so `abandon` has none to delete.
-            self.locked.truncate(count_before);
+        match lock(client, ids, self.options.terms, &view.expiries_ms).await {
+            Ok(_) => Ok(()),
+            // `lock` reports a refusal as `Pending`. The controller has then written no directive,
+            // so the new nodes are removed from the list again.
+            Err(error @ MaintenanceError::Pending(_)) => {
+                self.locked.truncate(count_before);
+                Err(StepFailure::Refused(error))
+            }
+            Err(error) => Err(StepFailure::Other(error)),
         }
-        result.map(drop)
     }
 
     /// Returns the first pending node and, with `may_group`, the nodes of its rack that can be
@@ -218,8 +230,7 @@ impl Roll {
         let allows_unavailable = self.options.terms.allows_unavailable;
 
         let mut nodes: Vec<RollNode> = self.pending.iter().take(1).cloned().collect();
-        let mut ids: Vec<i32> = nodes.iter().map(|node| node.id).collect();
-        view.check(&ids, allows_unavailable)?;
+        view.check(&ids_of(&nodes), allows_unavailable)?;
 
         let rack = self.pending.first().and_then(|node| node.rack.as_ref());
         if !may_group || rack.is_none() {
@@ -232,11 +243,10 @@ impl Roll {
                 continue;
             }
 
-            ids.push(node.id);
-            if view.check(&ids, allows_unavailable).is_ok() {
+            let mut ids_with_node = ids_of(&nodes);
+            ids_with_node.push(node.id);
+            if view.check(&ids_with_node, allows_unavailable).is_ok() {
                 nodes.push(node.clone());
-            } else {
-                ids.pop();
             }
         }
         Ok(nodes)
@@ -245,7 +255,7 @@ impl Roll {
 
 impl Step {
     pub fn ids(&self) -> Vec<i32> {
-        self.nodes.iter().map(|node| node.id).collect()
+        ids_of(&self.nodes)
     }
 
     /// Waits until each node runs in a new process. Poll this during the restart, because the only
@@ -262,6 +272,10 @@ impl Step {
         try_join_all(restarts).await?;
         Ok(())
     }
+}
+
+fn ids_of(nodes: &[RollNode]) -> Vec<i32> {
+    nodes.iter().map(|node| node.id).collect()
 }
 
 /// Returns the registered brokers, followed by the dedicated controllers.
@@ -297,12 +311,19 @@ fn all_nodes(view: &View, brokers: Vec<(Node, bool)>) -> Vec<RollNode> {
     nodes
 }
 
+/// The condition of a node, in the order of the restarts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Condition {
+    /// The node is down, or has a failed, full or hanging log directory.
+    Unhealthy,
+    InMaintenance,
+    InService,
+}
+
 /// Sort key of a node. The fields are compared in this order, and `false` comes first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct RestartOrder {
-    is_healthy: bool,
-    /// Whether the node is healthy and not in maintenance.
-    is_in_service: bool,
+    condition: Condition,
     is_active_controller: bool,
     is_dedicated_controller: bool,
     rack: Option<String>,
@@ -332,11 +353,16 @@ fn sort(nodes: &mut [RollNode], view: &View, by_rack: bool) {
             view.state.repairs.get(&id).is_some_and(|status| {
                 !status.full_dirs.is_empty() || !status.hanging_dirs.is_empty()
             });
-        let is_healthy = !is_down && !reports_disk_fault && !with_offline_replicas.contains(&id);
+        let condition = if is_down || reports_disk_fault || with_offline_replicas.contains(&id) {
+            Condition::Unhealthy
+        } else if view.in_maintenance.contains(&id) {
+            Condition::InMaintenance
+        } else {
+            Condition::InService
+        };
 
         RestartOrder {
-            is_healthy,
-            is_in_service: is_healthy && !view.in_maintenance.contains(&id),
+            condition,
             is_active_controller: id == view.quorum.leader,
             is_dedicated_controller,
             rack: if by_rack { node.rack.clone() } else { None },

@@ -21,6 +21,8 @@ use super::Partitioner;
 
 /// Minimum size of a match that may keep its decompressed batch in memory instead of being copied.
 const SHARED_BYTES_MIN: usize = 1 << 20;
+/// The batch of such a match may exceed it by less than this fraction of its size.
+const SHARED_OVERHEAD_DIVISOR: usize = 8;
 /// Number of offsets between two checks whether the thread should yield.
 const YIELD_INTERVAL: i64 = 16;
 
@@ -130,9 +132,13 @@ impl FoundRecord {
     pub(super) fn detached(mut self, memory: &Memory) -> Result<Self, MemoryExhausted> {
         let batch_bytes = self.reservation.bytes();
         let data_bytes = self.consumed.record.data_bytes();
-        // The batch is less than an eighth larger than the record. An uncompressed batch has a
-        // reservation of 0 bytes, so its records are always copied out of the response.
-        let is_most_of_batch = (data_bytes..data_bytes + data_bytes / 8).contains(&batch_bytes);
+
+        // An uncompressed batch has a reservation of 0 bytes, so its records are always copied out
+        // of the response.
+        let is_most_of_batch = match batch_bytes.checked_sub(data_bytes) {
+            Some(overhead_bytes) => overhead_bytes < data_bytes / SHARED_OVERHEAD_DIVISOR,
+            None => false,
+        };
         if data_bytes >= SHARED_BYTES_MIN && is_most_of_batch {
             return Ok(self);
         }
@@ -233,6 +239,43 @@ impl<'a> Scan<'a> {
         }
     }
 
+    /// Returns the next selected record of the current batch, or `None` if it has no more.
+    fn next_in_batch(&mut self) -> Option<Result<FoundRecord, ScanError>> {
+        let current = self.current.as_mut()?;
+        let header = current.batch.header;
+
+        loop {
+            let record = match current.records.next()? {
+                Ok(record) => record,
+                Err(error) => return Some(Err(self.skip_unreadable(header, error))),
+            };
+            if !self.offsets.contains(&record.offset) {
+                continue;
+            }
+            if record.offset % YIELD_INTERVAL == 0 {
+                background::yield_if_due();
+            }
+
+            // Records with other keys advance the scan too.
+            self.offsets.start = record.offset + 1;
+            let first_timestamp = self.timestamps.map_or(record.timestamp, |(first, _)| first);
+            self.timestamps = Some((first_timestamp, record.timestamp));
+
+            let is_selected = self.options.key.is_none() || self.options.key == record.key;
+            if is_selected {
+                return Some(Ok(FoundRecord {
+                    consumed: ConsumedRecord {
+                        partition: self.partition.clone(),
+                        record,
+                        batch: header,
+                    },
+                    transaction: current.batch.transaction,
+                    reservation: current.reservation.clone(),
+                }));
+            }
+        }
+    }
+
     /// Skips the rest of a batch, and returns the error for the skipped offsets.
     fn skip_unreadable(&mut self, header: AnyBatch, error: BatchError) -> ScanError {
         let start = self.offsets.start.max(base_offset(&header));
@@ -277,46 +320,16 @@ impl Iterator for Scan<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let Some(current) = &mut self.current else {
-                background::yield_if_due();
-                let batch = self.batches.next()?;
-                if let Err(error) = self.open(batch) {
-                    return Some(Err(error));
-                }
-                continue;
-            };
-
-            let header = current.batch.header;
-            let record = match current.records.next() {
-                Some(Ok(record)) => record,
-                Some(Err(error)) => return Some(Err(self.skip_unreadable(header, error))),
-                None => {
-                    self.current = None;
-                    continue;
-                }
-            };
-            if !self.offsets.contains(&record.offset) {
-                continue;
+            if let Some(result) = self.next_in_batch() {
+                return Some(result);
             }
 
-            if record.offset % YIELD_INTERVAL == 0 {
-                background::yield_if_due();
-            }
-            self.offsets.start = record.offset + 1;
-            let first_timestamp = self.timestamps.map_or(record.timestamp, |(first, _)| first);
-            self.timestamps = Some((first_timestamp, record.timestamp));
-
-            let is_selected = self.options.key.is_none() || self.options.key == record.key;
-            if is_selected {
-                return Some(Ok(FoundRecord {
-                    consumed: ConsumedRecord {
-                        partition: self.partition.clone(),
-                        record,
-                        batch: header,
-                    },
-                    transaction: current.batch.transaction,
-                    reservation: current.reservation.clone(),
-                }));
+            // The batch is freed before the next one is decompressed.
+            self.current = None;
+            background::yield_if_due();
+            let batch = self.batches.next()?;
+            if let Err(error) = self.open(batch) {
+                return Some(Err(error));
             }
         }
     }

@@ -3,6 +3,10 @@
 //!
 //! Each leader has one Fetch request at a time, in a task of its own, so a leader that does not
 //! respond delays no other.
+//!
+//! A partition starts at the position `Latest`. The task resolves such a position to an offset
+//! before it fetches, and returns that offset even if the fetch fails. The tail stores it, so that
+//! it misses no records that are written before the next attempt.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -65,6 +69,13 @@ struct TailPartition {
     is_in_flight: bool,
     /// Time of the last response with records. Leaders fill a response in request order, so the
     /// partition that has waited longest comes first in a request.
+    last_data: Instant,
+}
+
+/// A partition that goes into the next request to its leader.
+struct IdlePartition {
+    index: i32,
+    position: Position,
     last_data: Instant,
 }
 
@@ -199,7 +210,7 @@ impl Tail {
     fn start_requests(&mut self) {
         self.refresh_metadata_if_due();
 
-        let mut by_leader: BTreeMap<i32, Vec<(Instant, i32, Position)>> = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, Vec<IdlePartition>> = BTreeMap::new();
         for (&index, partition) in &mut self.partitions {
             let Ok(leader) = self.topic.leader(index) else {
                 self.status.missing.insert(index, Missing::without_leader());
@@ -211,14 +222,18 @@ impl Tail {
 
             partition.is_in_flight = true;
             let partitions = by_leader.entry(leader).or_default();
-            partitions.push((partition.last_data, index, partition.position));
+            partitions.push(IdlePartition {
+                index,
+                position: partition.position,
+                last_data: partition.last_data,
+            });
         }
 
         for (leader, mut partitions) in by_leader {
-            partitions.sort_by_key(|(last_data, ..)| *last_data);
+            partitions.sort_by_key(|partition| partition.last_data);
             let positions = partitions
                 .into_iter()
-                .map(|(_, index, position)| (index, position))
+                .map(|partition| (partition.index, partition.position))
                 .collect();
             self.start_fetch(leader, positions);
         }
@@ -293,11 +308,11 @@ impl Tail {
         &mut self,
         leader: i32,
         positions: Vec<(i32, Position)>,
-        mut result: Result<PartitionResults, ClientError>,
+        mut response: Result<PartitionResults, ClientError>,
     ) -> Vec<PartitionData> {
         self.busy_leaders.remove(&leader);
 
-        let mut responses = Vec::new();
+        let mut fetched = Vec::new();
         for (index, position) in positions {
             let Some(partition) = self.partitions.get_mut(&index) else {
                 continue;
@@ -305,19 +320,19 @@ impl Tail {
             partition.position = position;
             partition.is_in_flight = false;
 
-            match &mut result {
-                Ok(results) => {
-                    if let Some(result) = results.remove(&index) {
-                        responses.extend(self.accept_partition(leader, index, result));
-                    }
-                }
+            let results = match &mut response {
+                Ok(results) => results,
                 Err(error) => {
                     let missing = Missing::failed(Some(leader), error);
                     self.status.missing.insert(index, missing);
+                    continue;
                 }
+            };
+            if let Some(result) = results.remove(&index) {
+                fetched.extend(self.accept_partition(leader, index, result));
             }
         }
-        responses
+        fetched
     }
 
     /// Applies the part of a Fetch response for one partition. Returns its data, unless it has an
@@ -372,8 +387,7 @@ impl Tail {
                 Ok(found) => found,
                 Err(ScanError::Memory(error)) => return Err(OperationError::from(error).into()),
                 Err(ScanError::Unreadable { offsets, .. }) => {
-                    // This is the length of the range. `Range<i64>` has no `len`.
-                    let count = offsets.size_hint().0 as u64;
+                    let count = offsets.end.max(offsets.start).abs_diff(offsets.start);
                     self.status.undecodable = self.status.undecodable.saturating_add(count);
                     // The batch may have been a compression bomb, and the response can have
                     // hundreds of them.
@@ -426,7 +440,7 @@ impl TailPartition {
     }
 }
 
-/// Resolves the positions to offsets, and waits for new records at them.
+/// Replaces `positions` by their offsets, and waits for new records at them.
 async fn fetch(
     client: &Client,
     topic: &Topic,

@@ -59,8 +59,8 @@ impl Batch {
         })
     }
 
-    fn version(&self, is_compacted: bool) -> Version {
-        Version {
+    fn fingerprint(&self, is_compacted: bool) -> Fingerprint {
+        Fingerprint {
             identity: self.identity(is_compacted),
             leader_epoch: self.header.leader_epoch(),
         }
@@ -107,7 +107,7 @@ impl Batch {
 
 /// The properties in which the copies of a batch must agree.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Version {
+struct Fingerprint {
     identity: Identity,
     leader_epoch: i32,
 }
@@ -137,6 +137,14 @@ enum Identity {
 struct MissingRecord {
     offset: i64,
     brokers: Vec<i32>,
+}
+
+impl MissingRecord {
+    /// The initial entry of a key. It precedes all valid offsets, so any record replaces it.
+    const NONE: Self = Self {
+        offset: -1,
+        brokers: Vec::new(),
+    };
 }
 
 /// The differences in one partition.
@@ -192,9 +200,9 @@ impl Differences {
     /// Returns the copy with which the most replicas agree. Of several, it returns the first.
     fn reference<'a>(&self, copies: &'a [(i32, Option<Batch>)]) -> Option<&'a Batch> {
         let votes = |candidate: &Batch| {
-            let version = candidate.version(self.is_compacted);
+            let fingerprint = candidate.fingerprint(self.is_compacted);
             batches(copies)
-                .filter(|batch| batch.version(self.is_compacted) == version)
+                .filter(|batch| batch.fingerprint(self.is_compacted) == fingerprint)
                 .count()
         };
 
@@ -205,12 +213,12 @@ impl Differences {
     /// Returns how the copy of one replica differs from the reference.
     fn difference(&self, batch: Option<&Batch>, reference: &Batch) -> Option<DifferenceKind> {
         let actual = match batch {
-            Some(batch) => batch.version(self.is_compacted),
+            Some(batch) => batch.fingerprint(self.is_compacted),
             // Compaction can remove a whole batch. `compare_keys` checks its records.
             None if self.is_compacted => return None,
             None => return Some(DifferenceKind::Missing),
         };
-        let expected = reference.version(self.is_compacted);
+        let expected = reference.fingerprint(self.is_compacted);
 
         if actual.identity != expected.identity {
             Some(DifferenceKind::Records)
@@ -243,6 +251,7 @@ impl Differences {
             self.add_missing_keys(copies);
         }
 
+        // This comes last, because a batch can also supersede one of its own earlier records.
         for batch in batches(copies) {
             self.supersede_keys(batch);
         }
@@ -286,12 +295,8 @@ impl Differences {
         }
 
         let hash = self.hasher.hash_one(key);
-        // A new entry starts before the first offset, so that the record replaces it below.
-        let latest = self.missing_keys.entry(hash).or_insert(MissingRecord {
-            offset: -1,
-            brokers: Vec::new(),
-        });
-        if latest.offset < record.offset {
+        let latest = self.missing_keys.entry(hash).or_insert(MissingRecord::NONE);
+        if record.offset > latest.offset {
             *latest = MissingRecord {
                 offset: record.offset,
                 brokers,

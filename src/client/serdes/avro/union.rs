@@ -65,9 +65,8 @@ enum Fit {
     Mismatch,
 }
 
-/// A branch that a plain value can select. The lowest is the best: it has the best fit, and is the
-/// first of equally good ones.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// A branch that a plain value can select.
+#[derive(Clone, Copy)]
 struct Candidate {
     fit: Fit,
     index: usize,
@@ -113,7 +112,6 @@ impl AvroSchema {
         size_bytes: usize,
         budget: &mut Budget,
     ) -> Result<Option<Branch<'a>>, Invalid> {
-        let is_optional = is_optional(branches);
         let mut best: Option<Candidate> = None;
         let mut named = None;
 
@@ -121,21 +119,29 @@ impl AvroSchema {
             let branch = self.resolve(branch)?;
             budget.spend(fit_steps(branch, json, size_bytes))?;
 
-            named = Branch::named(index, branch, json).or(named);
+            if let Some(named_branch) = Branch::named(index, branch, json) {
+                named = Some(named_branch);
+            }
 
-            // In a union such as `["null", "int"]`, the `int` is a candidate even if the value does
-            // not fit. Encoding then fails with "expected a 32-bit integer", which is more precise
-            // than "expected null or int".
             let fit = fit(branch, json);
-            let is_only_type = is_optional && !matches!(branch, Schema::Null);
-            if fit != Fit::Mismatch || is_only_type {
-                let candidate = Candidate { fit, index };
-                best = Some(best.unwrap_or(candidate).min(candidate));
+            let is_better = best.is_none_or(|best| fit < best.fit);
+            if is_better && is_candidate(branches, branch, fit) {
+                best = Some(Candidate { fit, index });
             }
         }
 
         Ok(choose_form(branches, best, named))
     }
+}
+
+/// Returns whether a plain value with this fit can select `branch`.
+///
+/// In a union such as `["null", "int"]`, the `int` is a candidate even if the value does not fit.
+/// Encoding then fails with "expected a 32-bit integer", which is more precise than "expected null
+/// or int".
+fn is_candidate(branches: &[Schema], branch: &Schema, fit: Fit) -> bool {
+    let is_only_non_null = is_optional(branches) && !matches!(branch, Schema::Null);
+    fit != Fit::Mismatch || is_only_non_null
 }
 
 /// Decides whether a value is read in the plain form, as the `best` candidate, or in the named

@@ -3,8 +3,9 @@
 //! Confluent's serializers mark data with the *schema id* of a schema registry: a magic byte 0 and
 //! a 32-bit id in front of the data, or an id in a record header.
 //!
-//! Data with a schema id is converted with its schema from the registry (`Decoder::with_schema`).
-//! All other data is decoded by `without_schema`, which detects the encoding unless one is given.
+//! `Decoder::decode_with_schema` converts data that has a schema id, with its schema from the
+//! registry. All other data goes to `decode_without_schema`, which detects the encoding unless one
+//! is given.
 
 #[cfg(test)]
 mod tests;
@@ -23,7 +24,7 @@ use crate::cache::{Lookup, SchemaCache};
 use crate::input::{Invalid, text};
 use crate::protobuf::ProtobufMessage;
 use crate::registry::{Registry, SchemaId};
-use crate::{Encoded, Schema, message_indexes, message_pack, schema_id_header};
+use crate::{Encoded, Schema, message_pack, schema_id_header};
 
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// Limit for a Protobuf message. Its decoded form can take over a hundred times as much memory.
@@ -105,15 +106,15 @@ impl<'a> Payload<'a> {
             return encoding == Encoding::Bytes;
         }
 
-        // Without a given encoding, the data must be certain to be detected as JSON or text. The
-        // conditions exclude, in this order: a schema id in front (first byte 0) or a MessagePack
-        // collection (from 0x80 on), an integer or a UUID, Latin-1, a schema id in a header, and a
-        // record of the group coordinator.
-        matches!(self.data.first(), Some(1..0x80))
-            && detect_by_length(self.data).is_none()
-            && str::from_utf8(self.data).is_ok()
-            && self.schema_header.is_none()
-            && self.topic != CONSUMER_OFFSETS
+        // Without a given encoding, the data must be certain to be detected as JSON or text.
+        if self.schema_header.is_some() || self.topic == CONSUMER_OFFSETS {
+            return false;
+        }
+
+        // A schema id begins with the byte 0, and a MessagePack collection with 0x80 or above.
+        let has_text_start = matches!(self.data.first(), Some(1..0x80));
+        let may_be_integer_or_uuid = detect_by_length(self.data).is_some();
+        has_text_start && !may_be_integer_or_uuid && str::from_utf8(self.data).is_ok()
     }
 
     /// Returns the integer or UUID encoding that fits data with a schema id, if that id is only a
@@ -129,7 +130,7 @@ impl<'a> Payload<'a> {
 
     /// Returns the schema id with the data that follows it, if the options allow the registry's
     /// format.
-    fn with_schema_id(&self, options: &DecodeOptions) -> Option<Encoded<'_>> {
+    fn parse_schema_id(&self, options: &DecodeOptions) -> Option<Encoded<'_>> {
         let encoded = Encoded::parse(self.data, self.schema_header.as_deref())?;
         let is_selected = match options.encoding {
             Some(encoding) => encoding == Encoding::Registry,
@@ -223,31 +224,31 @@ impl Decoder {
         payload: &Payload<'a>,
         options: &DecodeOptions,
     ) -> Option<Decoded<'a>> {
-        let Some(encoded) = payload.with_schema_id(options) else {
-            return Some(without_schema(payload, options));
+        let Some(encoded) = payload.parse_schema_id(options) else {
+            return Some(decode_without_schema(payload, options));
         };
 
         let lookup = match &self.registry {
             Some(_) => self.schemas.get(&encoded.id)?,
             None => Lookup::Unknown,
         };
-        Some(self.with_schema(payload, options, &encoded, lookup))
+        Some(self.decode_with_schema(payload, options, &encoded, lookup))
     }
 
     /// Decodes, and loads the schema from the registry if necessary. If the registry is
     /// unavailable, the result has the bytes and the reason. The conversion itself runs on the
     /// calling thread.
     pub async fn decode<'a>(&self, payload: &Payload<'a>, options: &DecodeOptions) -> Decoded<'a> {
-        let Some(encoded) = payload.with_schema_id(options) else {
-            return without_schema(payload, options);
+        let Some(encoded) = payload.parse_schema_id(options) else {
+            return decode_without_schema(payload, options);
         };
 
         let Some(registry) = &self.registry else {
-            return self.with_schema(payload, options, &encoded, Lookup::Unknown);
+            return self.decode_with_schema(payload, options, &encoded, Lookup::Unknown);
         };
 
         match self.schemas.load(registry, &encoded.id).await {
-            Ok(lookup) => self.with_schema(payload, options, &encoded, lookup),
+            Ok(lookup) => self.decode_with_schema(payload, options, &encoded, lookup),
             Err(unavailable) => Decoded::failed(payload.data, unavailable),
         }
     }
@@ -257,7 +258,7 @@ impl Decoder {
     /// If the id is only a guess, the data may instead be an integer or a UUID that begins with a
     /// zero byte. The schema is tried first. Whichever reading is not used is reported as
     /// `Decoded::alternative`.
-    fn with_schema<'a>(
+    fn decode_with_schema<'a>(
         &self,
         payload: &Payload<'a>,
         options: &DecodeOptions,
@@ -285,7 +286,7 @@ impl Decoder {
             // The data also fits a type of fixed length, so the prefix may be a coincidence.
             Err(_) if alternative.is_some() => Decoded {
                 alternative: Some(Encoding::Registry),
-                ..without_schema(payload, options)
+                ..decode_without_schema(payload, options)
             },
             Err(problem) => Decoded::failed(payload.data, problem),
         }
@@ -295,7 +296,7 @@ impl Decoder {
 /// Converts data with a schema of the registry.
 fn convert(encoded: &Encoded<'_>, schema: &Schema) -> Result<Decoded<'static>, Invalid> {
     if let Schema::Protobuf(_) = schema {
-        check_protobuf_size(encoded.separate_payload.unwrap_or(encoded.rest.remaining()))?;
+        check_protobuf_size(encoded.data_without_id())?;
     }
     let content = json_content(encoded.to_json(schema)?)?;
 
@@ -303,8 +304,7 @@ fn convert(encoded: &Encoded<'_>, schema: &Schema) -> Result<Decoded<'static>, I
         Schema::Avro(_) => ("AVRO", None),
         Schema::Json => ("JSON", None),
         Schema::Protobuf(schema) => {
-            let mut rest = encoded.rest;
-            let indexes = message_indexes(&mut rest)?;
+            let indexes = encoded.message_indexes()?;
             let message = schema.message_at(&indexes)?;
             ("PROTOBUF", Some(message.full_name().to_owned()))
         }
@@ -319,7 +319,7 @@ fn convert(encoded: &Encoded<'_>, schema: &Schema) -> Result<Decoded<'static>, I
 
 /// Decodes data without the registry: with the encoding of the options or of the topic, or else
 /// with a detected one.
-fn without_schema<'a>(payload: &Payload<'a>, options: &DecodeOptions) -> Decoded<'a> {
+fn decode_without_schema<'a>(payload: &Payload<'a>, options: &DecodeOptions) -> Decoded<'a> {
     let encoding = match options.encoding {
         Some(encoding) => encoding,
         None if payload.topic == CONSUMER_OFFSETS => Encoding::ConsumerOffsets,

@@ -49,7 +49,7 @@ impl ProtobufSchema {
             budget: Budget::default(),
             depth: 0,
         };
-        writer.message(message, json)
+        writer.encode_message(message, json)
     }
 }
 
@@ -64,7 +64,11 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    fn message(&mut self, message: &MessageDescriptor, text: &str) -> Result<Vec<u8>, EncodeError> {
+    fn encode_message(
+        &mut self,
+        message: &MessageDescriptor,
+        text: &str,
+    ) -> Result<Vec<u8>, EncodeError> {
         if self.depth == DEPTH_MAX {
             return Err(EncodeError::too_deep(DEPTH_MAX));
         }
@@ -76,12 +80,12 @@ impl Writer<'_> {
             UNDEFINED => Err(EncodeError::new(
                 "the schema does not define the type of this field",
             )),
-            "google.protobuf.Any" => self.any(message, json.members()?),
+            "google.protobuf.Any" => self.encode_any(message, json.members()?),
             name if has_short_form(name) => {
                 let fields = short_form(name, &json, text)?;
-                self.numbered(message, &fields)
+                self.encode_well_known(message, &fields)
             }
-            _ => self.fields(message, json.members()?),
+            _ => self.encode_members(message, json.members()?),
         };
         self.depth -= 1;
 
@@ -102,7 +106,7 @@ impl Writer<'_> {
     }
 
     /// Encodes the members of an object. A field can have its JSON name or its name in the schema.
-    fn fields(
+    fn encode_members(
         &mut self,
         message: &MessageDescriptor,
         members: &[Member<'_>],
@@ -131,7 +135,7 @@ impl Writer<'_> {
             }
 
             let data = self
-                .field(&field, value)
+                .encode_field(&field, value)
                 .map_err(|error| error.in_field(name))?;
             let previous = data_by_number.insert(field.number(), data);
             if previous.is_some() {
@@ -144,7 +148,7 @@ impl Writer<'_> {
     }
 
     /// Encodes the fields of a well-known type from their numbers and JSON texts.
-    fn numbered(
+    fn encode_well_known(
         &mut self,
         message: &MessageDescriptor,
         fields: &[NumberedField],
@@ -152,36 +156,38 @@ impl Writer<'_> {
         let mut out = Vec::new();
         for (number, text) in fields {
             let field = standard_field(message, *number)?;
-            out.extend(self.field(&field, text)?);
+            out.extend(self.encode_field(&field, text)?);
         }
         Ok(out)
     }
 
     /// Encodes a `google.protobuf.Any`. The member `@type` names the packed message. The other
     /// members are its fields, or one member `value` with its short form or its bytes in base64.
-    fn any(
+    fn encode_any(
         &mut self,
         any: &MessageDescriptor,
         members: &[Member<'_>],
     ) -> Result<Vec<u8>, EncodeError> {
         let url_text = required_member(members, "@type")?;
         let url = Json::parse(url_text)?;
-        let name = url.string()?.rsplit('/').next().unwrap_or_default();
+        let type_name = url.string()?.rsplit('/').next().unwrap_or_default();
 
-        let value = || required_member(members, "value");
-        let data = match any.parent_pool().get_message_by_name(name) {
-            Some(packed) if has_short_form(name) => self.message(&packed, value()?)?,
+        let value_text = required_member(members, "value");
+        let has_only_type_and_value = members.len() == 2 && value_text.is_ok();
+        let data = match any.parent_pool().get_message_by_name(type_name) {
+            Some(packed) if has_short_form(type_name) => {
+                self.encode_message(&packed, value_text?)?
+            }
             Some(packed) => {
                 let fields: Vec<_> = members
                     .iter()
                     .filter(|(name, _)| name != "@type")
                     .cloned()
                     .collect();
-                self.fields(&packed, &fields)?
+                self.encode_members(&packed, &fields)?
             }
-            // The schema lacks the packed type, so the only possible form is `@type` with a `value`
-            // in base64.
-            None if members.len() == 2 && value().is_ok() => Json::parse(value()?)?.base64()?,
+            // The schema lacks the packed type, so the only possible form is base64.
+            None if has_only_type_and_value => Json::parse(value_text?)?.base64()?,
             None => {
                 let error = url.mismatch("a type that the schema defines");
                 return Err(error.in_field("@type"));
@@ -190,44 +196,75 @@ impl Writer<'_> {
 
         let type_url_field = (field_number::ANY_TYPE_URL, url_text.to_owned());
         let value_field = (field_number::ANY_VALUE, base64_json(&data));
-        self.numbered(any, &[type_url_field, value_field])
+        self.encode_well_known(any, &[type_url_field, value_field])
     }
 
     /// Encodes all values of a field, with their tags.
-    fn field(&mut self, field: &FieldDescriptor, text: &str) -> Result<Vec<u8>, EncodeError> {
-        let rules = self.rules(field);
-        let wire_type = wire_type(field);
-        let mut out = Vec::new();
-
+    fn encode_field(
+        &mut self,
+        field: &FieldDescriptor,
+        text: &str,
+    ) -> Result<Vec<u8>, EncodeError> {
         if !field.is_list() {
-            let data = self.value(field, text)?;
-            let is_omitted = rules.omits_default && is_default(field, &data);
-            if !is_omitted {
-                write_tagged(field, wire_type, &data, &mut out);
-            }
-            return Ok(out);
+            return self.encode_singular(field, text);
         }
 
         // The schema parser has turned each map into a list of entries.
         let json = self.parse(text)?;
-        if let Kind::Message(entry) = &field.kind()
-            && is_map(field)
-        {
-            for (key, value) in json.members()? {
-                let data = self
-                    .map_entry(entry, key, value)
-                    .map_err(|error| error.in_field(key))?;
-                write_tagged(field, SIZED, &data, &mut out);
-            }
-            return Ok(out);
+        match field.kind() {
+            Kind::Message(entry) if is_map(field) => self.encode_map(field, &entry, &json),
+            _ => self.encode_list(field, &json),
         }
+    }
 
-        // Only numbers, booleans and enums can be packed into one block with a single tag.
-        let is_packed = rules.is_packed && !matches!(wire_type, SIZED | GROUP_START);
+    /// Encodes a field that is not repeated. Returns no bytes for a default that is left out.
+    fn encode_singular(
+        &mut self,
+        field: &FieldDescriptor,
+        text: &str,
+    ) -> Result<Vec<u8>, EncodeError> {
+        let data = self.encode_value(field, text)?;
+        let is_omitted = self.rules(field).omits_default && is_default(field, &data);
+
+        let mut out = Vec::new();
+        if !is_omitted {
+            write_tagged(field, wire_type(field), &data, &mut out);
+        }
+        Ok(out)
+    }
+
+    /// Encodes each member of an object as a message of the type `entry`.
+    fn encode_map(
+        &mut self,
+        field: &FieldDescriptor,
+        entry: &MessageDescriptor,
+        json: &Json<'_>,
+    ) -> Result<Vec<u8>, EncodeError> {
+        let mut out = Vec::new();
+        for (key, value) in json.members()? {
+            let data = self
+                .encode_map_entry(entry, key, value)
+                .map_err(|error| error.in_field(key))?;
+            write_tagged(field, SIZED, &data, &mut out);
+        }
+        Ok(out)
+    }
+
+    /// Encodes the elements of a repeated field, either each with a tag or packed into one block.
+    fn encode_list(
+        &mut self,
+        field: &FieldDescriptor,
+        json: &Json<'_>,
+    ) -> Result<Vec<u8>, EncodeError> {
+        // Only numbers, booleans and enums can be packed.
+        let wire_type = wire_type(field);
+        let is_packed = self.rules(field).is_packed && !matches!(wire_type, SIZED | GROUP_START);
+
+        let mut out = Vec::new();
         let mut packed = Vec::new();
         for (index, element) in json.elements()?.iter().enumerate() {
             let data = self
-                .value(field, element)
+                .encode_value(field, element)
                 .map_err(|error| error.in_element(index))?;
             if is_packed {
                 packed.extend(data);
@@ -243,15 +280,15 @@ impl Writer<'_> {
     }
 
     /// Encodes the key and the value of a map entry, even if they are defaults.
-    fn map_entry(
+    fn encode_map_entry(
         &mut self,
         entry: &MessageDescriptor,
         key: &str,
         value: &str,
     ) -> Result<Vec<u8>, EncodeError> {
-        // A key is the name of a JSON member, so it is always a string. `Self::value` reads
-        // integers from strings, so most keys are quoted again. It reads a boolean only from a bare
-        // `true` or `false`, so a boolean key stays unquoted.
+        // A key is the name of a JSON member, so it is always a string. `scalar` reads integers
+        // from strings, so most keys are quoted again. It reads a boolean only from a bare `true`
+        // or `false`, so a boolean key stays unquoted.
         let key_field = standard_field(entry, field_number::ENTRY_KEY)?;
         let key = match key_field.kind() {
             Kind::Bool => key.to_owned(),
@@ -262,17 +299,21 @@ impl Writer<'_> {
 
         let mut out = Vec::new();
         for (field, text) in [(key_field, key.as_str()), (value_field, value)] {
-            let data = self.value(&field, text)?;
+            let data = self.encode_value(&field, text)?;
             write_tagged(&field, wire_type(&field), &data, &mut out);
         }
         Ok(out)
     }
 
     /// Encodes one value without its tag and length.
-    fn value(&mut self, field: &FieldDescriptor, text: &str) -> Result<Vec<u8>, EncodeError> {
+    fn encode_value(
+        &mut self,
+        field: &FieldDescriptor,
+        text: &str,
+    ) -> Result<Vec<u8>, EncodeError> {
         let kind = field.kind();
         match &kind {
-            Kind::Message(message) => return self.message(message, text),
+            Kind::Message(message) => return self.encode_message(message, text),
             // The name of an enum value is found by a linear search.
             Kind::Enum(enumeration) => self.budget.spend(enumeration.values().len())?,
             _ => {}

@@ -171,24 +171,27 @@ impl ProtobufSchema {
     fn link(
         parsed: impl Iterator<Item = Result<FileDescriptorProto, Invalid>>,
     ) -> Result<Self, Invalid> {
+        // Steps 1 and 2: strip the given files and the well-known types.
         let well_known = WELL_KNOWN.iter().copied().map(parse_file);
         let mut reducer = Reducer::default();
         let mut files = Vec::new();
         for file in parsed.chain(well_known) {
             let name = files.len().to_string();
-            files.push(reducer.file(name, file?)?);
+            files.push(reducer.strip_file(name, file?)?);
         }
 
         for file in reducer.missing_standard_files()? {
             let name = files.len().to_string();
-            files.push(reducer.file(name, file)?);
+            files.push(reducer.strip_file(name, file)?);
         }
 
+        // Step 3: all types are known now, so the types of the fields can be resolved.
         for file in &mut files {
             let package = file.package().to_owned();
             reducer.resolve_types(&package, &mut file.message_type)?;
         }
 
+        // Step 4: each stripped file imports only this one.
         files.push(reexporting_file(&files));
 
         let mut pool = DescriptorPool::new();
@@ -305,25 +308,29 @@ fn parse_file(text: &str) -> Result<FileDescriptorProto, Invalid> {
     }
 
     let text = without_range_lists(text)?;
-
-    // A file with an `edition` statement fails the first attempt. If the second one fails too, the
-    // first error is reported, because it refers to the text as it was written.
-    let mut file = match protox_parse::parse("", &text) {
-        Ok(file) => file,
-        Err(error) => parse_as_proto3(&text).ok_or_else(|| invalid(error))?,
-    };
-    // Record the real syntax: unlike proto3, editions do not omit default values (see
-    // `FieldRules::new`).
-    if text.trim_start().starts_with("edition") {
-        file.syntax = Some("editions".to_owned());
-    }
-
+    let mut file = parse_text(&text)?;
     move_map_entries_last(&mut file.message_type);
     Ok(file)
 }
 
-/// Parses a file as proto3, ignoring its `edition` statement. protox does not support editions, and
-/// the fields of proto3 also need no labels.
+/// Parses the text of a file in proto2, proto3 or an edition.
+fn parse_text(text: &str) -> Result<FileDescriptorProto, Invalid> {
+    // protox does not support editions, so such a file is parsed again as proto3. If that fails
+    // too, the first error is reported, because it refers to the text as it was written.
+    let mut file = match protox_parse::parse("", text) {
+        Ok(file) => file,
+        Err(error) => parse_as_proto3(text).ok_or_else(|| invalid(error))?,
+    };
+
+    // `FieldRules::new` needs the real syntax: unlike proto3, editions do not omit default values.
+    if text.trim_start().starts_with("edition") {
+        file.syntax = Some("editions".to_owned());
+    }
+    Ok(file)
+}
+
+/// Parses a file as proto3, ignoring its `edition` statement. As in an edition, the fields of
+/// proto3 need no labels.
 fn parse_as_proto3(text: &str) -> Option<FileDescriptorProto> {
     let mut body = text;
     if let Some(edition) = text.trim_start().strip_prefix("edition")
@@ -343,8 +350,16 @@ fn parse_as_proto3(text: &str) -> Option<FileDescriptorProto> {
 /// the list from the pattern.
 fn without_range_lists(text: &str) -> Result<String, Invalid> {
     static PATTERNS: LazyLock<Result<[Regex; 2], regex::Error>> = LazyLock::new(|| {
-        let string_or_comment =
-            r#"("(?:\\.|[^"\\\n])*"?|'(?:\\.|[^'\\\n])*'?)|(?://|#)[^\n]*|/\*(?s:.*?)(?:\*/|\z)"#;
+        let string_or_comment = concat!(
+            // Group 1 is a string in double or single quotes, which may be unterminated.
+            r#"("(?:\\.|[^"\\\n])*"?"#,
+            r"|'(?:\\.|[^'\\\n])*'?)",
+            // A line comment.
+            r"|(?://|#)[^\n]*",
+            // A block comment, which may be unterminated.
+            r"|/\*(?s:.*?)(?:\*/|\z)",
+        );
+        // The start of an `extensions` statement, up to the bracket of its options.
         let range_list = r"extensions\s+[-+0-9][-+,0-9A-Za-z\s]*\[";
         Ok([Regex::new(string_or_comment)?, Regex::new(range_list)?])
     });
@@ -378,11 +393,11 @@ fn move_map_entries_last(messages: &mut [DescriptorProto]) {
 #[derive(Default)]
 struct Reducer {
     /// Full names of the types at the top level of the previous files.
-    outer_types: HashSet<String>,
+    top_level_types: HashSet<String>,
     /// Full names of all types.
-    type_names: HashSet<String>,
+    defined_types: HashSet<String>,
     /// Types of the fields as they are written, without a leading dot.
-    field_types: HashSet<String>,
+    referenced_types: HashSet<String>,
     /// Number of messages, fields, enums and enum values so far.
     definitions: usize,
     /// Syntax of the current file.
@@ -393,7 +408,7 @@ struct Reducer {
 impl Reducer {
     /// Strips one file. The result uses proto2 syntax, so a decoded message has exactly the fields
     /// that are present in the data.
-    fn file(
+    fn strip_file(
         &mut self,
         name: String,
         mut file: FileDescriptorProto,
@@ -405,15 +420,18 @@ impl Reducer {
         // well-known file, or several versions of one file.
         let qualified = |name: &str| format!("{package}.{name}");
         file.message_type
-            .retain(|message| !self.outer_types.contains(&qualified(message.name())));
-        file.enum_type
-            .retain(|enumeration| !self.outer_types.contains(&qualified(enumeration.name())));
+            .retain(|message| !self.top_level_types.contains(&qualified(message.name())));
+        file.enum_type.retain(|enumeration| {
+            !self
+                .top_level_types
+                .contains(&qualified(enumeration.name()))
+        });
 
-        self.types(&package, &mut file.message_type, &mut file.enum_type)?;
+        self.strip_types(&package, &mut file.message_type, &mut file.enum_type)?;
 
         let messages = file.message_type.iter().map(DescriptorProto::name);
         let enums = file.enum_type.iter().map(EnumDescriptorProto::name);
-        self.outer_types
+        self.top_level_types
             .extend(messages.chain(enums).map(qualified));
 
         Ok(FileDescriptorProto {
@@ -427,7 +445,7 @@ impl Reducer {
     }
 
     /// Strips the messages and enums of a package or message, including their nested types.
-    fn types(
+    fn strip_types(
         &mut self,
         scope: &str,
         messages: &mut [DescriptorProto],
@@ -435,7 +453,7 @@ impl Reducer {
     ) -> Result<(), Invalid> {
         for message in messages {
             let scope = self.define(scope, message.name())?;
-            self.type_names.insert(scope.clone());
+            self.defined_types.insert(scope.clone());
 
             // Dropping the message options turns a map into a list of entries. This preserves the
             // order of the entries, and keeps prost-reflect from panicking on a map entry with
@@ -449,24 +467,28 @@ impl Reducer {
             };
 
             for field in &mut message.field {
-                self.field(&scope, field)?;
+                self.strip_field(&scope, field)?;
             }
-            self.types(&scope, &mut message.nested_type, &mut message.enum_type)?;
+            self.strip_types(&scope, &mut message.nested_type, &mut message.enum_type)?;
         }
 
         for enumeration in enums {
-            self.enumeration(scope, enumeration)?;
+            self.strip_enum(scope, enumeration)?;
         }
         Ok(())
     }
 
     /// Strips a field, and records the rules that encoding needs.
-    fn field(&mut self, scope: &str, field: &mut FieldDescriptorProto) -> Result<(), Invalid> {
+    fn strip_field(
+        &mut self,
+        scope: &str,
+        field: &mut FieldDescriptorProto,
+    ) -> Result<(), Invalid> {
         let name = self.define(scope, field.name())?;
         self.rules
             .insert(name, FieldRules::new(field, &self.syntax));
         let type_name = field.type_name().trim_start_matches('.');
-        self.field_types.insert(type_name.to_owned());
+        self.referenced_types.insert(type_name.to_owned());
 
         // Prefix the JSON name with the field number: proto2 allows duplicate JSON
         // names, but prost-reflect does not.
@@ -484,7 +506,7 @@ impl Reducer {
         Ok(())
     }
 
-    fn enumeration(
+    fn strip_enum(
         &mut self,
         scope: &str,
         enumeration: &mut EnumDescriptorProto,
@@ -509,7 +531,7 @@ impl Reducer {
             value.options = None;
         }
 
-        self.type_names.insert(scope);
+        self.defined_types.insert(scope);
         Ok(())
     }
 
@@ -533,9 +555,9 @@ impl Reducer {
     /// `package`. Type names can be relative, so the caller may pass only the last part of a
     /// package name.
     fn lacks_type_of(&self, package: &str) -> bool {
-        self.field_types
+        self.referenced_types
             .iter()
-            .any(|name| name.contains(package) && !self.type_names.contains(name))
+            .any(|name| name.contains(package) && !self.defined_types.contains(name))
     }
 
     /// Counts a definition, and returns its full name.
@@ -574,7 +596,7 @@ impl Reducer {
 
     /// Finds a type in the message `scope`, or in a message or package that contains it.
     fn find_type(&self, mut scope: &str, name: &str) -> Option<&str> {
-        let lookup = |full_name: &str| self.type_names.get(full_name).map(String::as_str);
+        let lookup = |full_name: &str| self.defined_types.get(full_name).map(String::as_str);
 
         // A leading dot marks a full name.
         if let Some(full_name) = name.strip_prefix('.') {
@@ -591,13 +613,14 @@ impl Reducer {
     }
 }
 
-/// Returns the JSON name without the field number that [`Reducer::field`] has put in front of it.
+/// Returns the JSON name without the field number that [`Reducer::strip_field`] has put in front of
+/// it.
 pub(super) fn json_name(field: &FieldDescriptor) -> &str {
     let (_, name) = field.json_name().split_once(' ').unwrap_or_default();
     name
 }
 
-/// Returns the name of a value without the enum name that [`Reducer::enumeration`] has put in front
+/// Returns the name of a value without the enum name that [`Reducer::strip_enum`] has put in front
 /// of it.
 pub(super) fn enum_value_name(value: &EnumValueDescriptor) -> &str {
     value.full_name().rsplit('.').next().unwrap_or_default()

@@ -35,6 +35,9 @@ const PROTOCOL_TYPE: &str = "consumer";
 const NO_GENERATION: i32 = -1;
 /// Schema version of the encoded subscriptions and assignments.
 const METADATA_VERSION: i16 = 3;
+/// The coordinator answers Heartbeat and LeaveGroup without waiting for other members, so their
+/// request timeout needs no extension.
+const NO_REBALANCE_WAIT: Duration = Duration::ZERO;
 
 /// State of the background task with the classic protocol.
 struct ClassicMember<'a> {
@@ -74,7 +77,7 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
     };
 
     loop {
-        if let Err(error) = classic.rebalance().await {
+        if let Err(error) = classic.run_generation().await {
             classic.recover(error).await?;
         }
     }
@@ -93,7 +96,7 @@ pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
         .with_group_id(GroupId(text(&*member.settings.id)))
         .with_members(vec![leaving]);
 
-    let response = member.call(&request, Duration::ZERO).await?;
+    let response = member.call(&request, NO_REBALANCE_WAIT).await?;
     member.check(response.error_code)
 }
 
@@ -120,34 +123,40 @@ impl ClassicMember<'_> {
         Ok(())
     }
 
-    /// Takes part in a rebalance, and sends heartbeats until the next one.
-    async fn rebalance(&mut self) -> Result<(), ClientError> {
+    /// Runs one generation of the group: takes part in its rebalance, and sends heartbeats until
+    /// the next rebalance is due.
+    async fn run_generation(&mut self) -> Result<(), ClientError> {
         let joined = self.join().await?;
         let assigned = self.sync(joined).await?;
 
-        let revoked: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect();
-        let added: BTreeSet<_> = assigned.difference(&self.owned).cloned().collect();
-        let has_revoked = !revoked.is_empty();
-
-        // `owned` is updated in two steps, because `assign` can fail. The next JoinGroup request
-        // must then list neither the revoked partitions nor the added ones.
-        self.owned.retain(|partition| assigned.contains(partition));
-        self.revoke(revoked).await;
-        self.member.assign(added, self.changes).await?;
-        self.owned = assigned;
-
-        // After a revocation, the member joins again at once, so that the next rebalance can assign
-        // the revoked partitions.
-        if !has_revoked {
+        // A member that has to revoke partitions joins again at once, so that the next rebalance
+        // can assign them to other members.
+        let keeps_all_partitions = self.owned.is_subset(&assigned);
+        self.reconcile(assigned).await?;
+        if keeps_all_partitions {
             self.send_heartbeats().await?;
         }
 
-        // The next rebalance is due. With an eager assignor, the member joins it without
-        // partitions.
+        // With an eager assignor, the member joins the next rebalance without partitions.
         if !self.is_cooperative() {
             let owned = std::mem::take(&mut self.owned);
             self.revoke(owned).await;
         }
+        Ok(())
+    }
+
+    /// Revokes and adds partitions, so that the member owns exactly `assigned`.
+    async fn reconcile(&mut self, assigned: BTreeSet<TopicPartition>) -> Result<(), ClientError> {
+        let revoked: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect();
+        let added: BTreeSet<_> = assigned.difference(&self.owned).cloned().collect();
+
+        // Record the revocation now, so that the next JoinGroup request omits the revoked
+        // partitions even if `assign` fails below.
+        self.owned.retain(|partition| assigned.contains(partition));
+        self.revoke(revoked).await;
+
+        self.member.assign(added, self.changes).await?;
+        self.owned = assigned;
         Ok(())
     }
 
@@ -363,7 +372,7 @@ impl ClassicMember<'_> {
             .with_member_id(text(identity.member_id))
             .with_group_instance_id(self.member.settings.instance_id.as_deref().map(text));
 
-        let response = self.member.call(&request, Duration::ZERO).await?;
+        let response = self.member.call(&request, NO_REBALANCE_WAIT).await?;
         self.member.check(response.error_code)
     }
 }

@@ -5,7 +5,15 @@
 //! 3. The member acknowledges the target with a heartbeat that lists the owned partitions.
 //!
 //! A *full* heartbeat contains the settings, the subscription and the owned partitions. A *minimal*
-//! heartbeat only identifies the member and keeps its session alive.
+//! heartbeat only identifies the member and keeps its session alive. The response to a full
+//! heartbeat always contains the target. The response to a minimal one contains it only once, when
+//! it is new.
+//!
+//! Heartbeats are minimal, unless one of these events requires a full one:
+//!
+//! - The member joins the group, or joins it again (`run`, `drop_partitions`).
+//! - The subscribed topics or the owned partitions have changed (`find_topics`, `reconcile`).
+//! - A heartbeat has failed, or has returned a new target (`next_heartbeat_kind`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -13,7 +21,9 @@ use std::time::Duration;
 
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::consumer_group_heartbeat_response::Assignment;
-use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, GroupId, TopicName};
+use kafka_protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, GroupId, TopicName,
+};
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use tokio::time::sleep;
@@ -29,11 +39,23 @@ const LEAVE: i32 = -1;
 const LEAVE_TEMPORARILY: i32 = -2;
 /// Value of the rebalance timeout in a heartbeat that does not change it.
 const UNCHANGED_TIMEOUT_MS: i32 = -1;
+/// The coordinator answers a heartbeat without waiting for other members, so the request timeout
+/// needs no extension.
+const NO_REBALANCE_WAIT: Duration = Duration::ZERO;
 /// Heartbeat interval until the first response.
 const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Heartbeat interval until the first assignment, so that a new member does not wait longer than
 /// necessary.
 const UNASSIGNED_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Which fields a heartbeat contains. See the module documentation.
+#[derive(Clone, Copy)]
+enum HeartbeatKind {
+    Full,
+    Minimal,
+}
+
+type HeartbeatResult = Result<ConsumerGroupHeartbeatResponse, ClientError>;
 
 /// State of the background task with the consumer protocol.
 struct ConsumerMember<'a> {
@@ -45,11 +67,9 @@ struct ConsumerMember<'a> {
     owned: BTreeSet<TopicPartition>,
     /// Target assignment from the coordinator that the member has not fully applied yet.
     target: Option<Assignment>,
-    /// Whether the broker has sent an assignment since the member joined.
+    /// Whether the coordinator has sent an assignment since the member joined.
     has_assignment: bool,
-    /// Whether the next heartbeat must contain all fields: after a change, and after a heartbeat
-    /// whose response was not applied. The coordinator then sends the assignment again.
-    needs_full_heartbeat: bool,
+    next_heartbeat: HeartbeatKind,
 
     /// Detects changes of the subscribed topics, and schedules their next lookup.
     watch: TopicWatch,
@@ -69,7 +89,7 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
         owned: BTreeSet::new(),
         target: None,
         has_assignment: false,
-        needs_full_heartbeat: true,
+        next_heartbeat: HeartbeatKind::Full,
         watch: TopicWatch::new(member.settings.metadata_age),
         topic_ids: BTreeMap::new(),
     };
@@ -88,8 +108,35 @@ pub(super) async fn leave(member: &Member) -> Result<(), ClientError> {
     let epoch = if is_static { LEAVE_TEMPORARILY } else { LEAVE };
     let request = minimal_heartbeat(member).with_member_epoch(epoch);
 
-    let response = member.call(&request, Duration::ZERO).await?;
-    member.check(response.error_code)
+    call_coordinator(member, &request).await?;
+    Ok(())
+}
+
+/// Sends a heartbeat, and fails if the response has an error code.
+async fn call_coordinator(
+    member: &Member,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> HeartbeatResult {
+    let response = member.call(request, NO_REBALANCE_WAIT).await?;
+    member.check(response.error_code)?;
+    Ok(response)
+}
+
+/// Returns the kind of heartbeat that must follow one of the kind `sent`, given its result.
+fn next_heartbeat_kind(sent: HeartbeatKind, result: &HeartbeatResult) -> HeartbeatKind {
+    let Ok(response) = result else {
+        // A lost response may have contained a new target. A full heartbeat requests it again.
+        return HeartbeatKind::Full;
+    };
+
+    match sent {
+        // The target is new, and only a full heartbeat can acknowledge it.
+        HeartbeatKind::Minimal if response.assignment.is_some() => HeartbeatKind::Full,
+        HeartbeatKind::Minimal => HeartbeatKind::Minimal,
+        // The response contains the target even if it is unchanged. If the target differs from the
+        // owned partitions, `reconcile` requests another full heartbeat.
+        HeartbeatKind::Full => HeartbeatKind::Minimal,
+    }
 }
 
 /// Returns a heartbeat that only identifies the member. The coordinator treats the omitted fields
@@ -105,14 +152,13 @@ fn minimal_heartbeat(member: &Member) -> ConsumerGroupHeartbeatRequest {
 }
 
 impl ConsumerMember<'_> {
-    /// Sends a heartbeat, applies the assignment of the broker, and waits until the next heartbeat
-    /// is due.
+    /// Sends a heartbeat, applies the target assignment, and waits until the next heartbeat is due.
     async fn run_once(&mut self) -> Result<(), ClientError> {
         self.send_heartbeat().await?;
 
         // A change is acknowledged at once, because other members may be waiting for the
         // partitions.
-        let has_changed = self.apply_assignment().await?;
+        let has_changed = self.apply_target().await?;
         if !has_changed {
             self.wait_for_heartbeat().await?;
         }
@@ -164,7 +210,10 @@ impl ConsumerMember<'_> {
         let topics = self.member.subscription.topics(&self.member.client).await?;
 
         let has_changed = self.watch.update(&topics);
-        self.needs_full_heartbeat |= has_changed;
+        if has_changed {
+            self.next_heartbeat = HeartbeatKind::Full;
+        }
+
         self.topic_ids = topics
             .into_iter()
             .map(|topic| (topic.name, topic.id))
@@ -172,43 +221,36 @@ impl ConsumerMember<'_> {
         Ok(())
     }
 
-    /// Sends a heartbeat, and stores the member epoch and the target assignment of the response.
+    /// Sends the heartbeat that is due, and stores the response.
     async fn send_heartbeat(&mut self) -> Result<(), ClientError> {
-        let is_full = self.needs_full_heartbeat;
-        let request = if is_full {
-            self.full_heartbeat()
-        } else {
-            minimal_heartbeat(self.member)
+        let kind = self.next_heartbeat;
+        let request = match kind {
+            HeartbeatKind::Full => self.full_heartbeat(),
+            HeartbeatKind::Minimal => minimal_heartbeat(self.member),
         };
 
-        // The coordinator sends a new assignment only once, unless it receives a full heartbeat. If
-        // this request fails, the lost response may have contained an assignment. The flag is set
-        // before the request, so that each early return leads to a full heartbeat.
-        self.needs_full_heartbeat = true;
-        let response = self.member.call(&request, Duration::ZERO).await?;
-        self.member.check(response.error_code)?;
+        let result = call_coordinator(self.member, &request).await;
+        self.next_heartbeat = next_heartbeat_kind(kind, &result);
+        self.store_response(result?);
+        Ok(())
+    }
 
-        // A new assignment must be acknowledged, which takes a full heartbeat. Only the response to
-        // a minimal heartbeat shows that an assignment is new: the response to a full one always
-        // contains the assignment, so reacting to it would make every later heartbeat a full one.
-        // If that assignment changes the owned partitions, `apply_assignment` sets the flag.
-        self.needs_full_heartbeat = !is_full && response.assignment.is_some();
-
-        {
-            let mut identity = self.member.identity.lock();
-            identity.epoch = response.member_epoch;
-            if let Some(id) = &response.member_id {
-                identity.member_id = id.to_string();
-            }
+    /// Stores the member epoch, the member id, the heartbeat interval and the target assignment.
+    fn store_response(&mut self, response: ConsumerGroupHeartbeatResponse) {
+        let mut identity = self.member.identity.lock();
+        identity.epoch = response.member_epoch;
+        if let Some(id) = &response.member_id {
+            identity.member_id = id.to_string();
         }
+        drop(identity);
 
-        self.heartbeat_interval =
-            Duration::from_millis(response.heartbeat_interval_ms.unsigned_abs().into());
+        let interval_ms = response.heartbeat_interval_ms.unsigned_abs();
+        self.heartbeat_interval = Duration::from_millis(interval_ms.into());
+
         if let Some(assignment) = response.assignment {
             self.has_assignment = true;
             self.target = Some(assignment);
         }
-        Ok(())
     }
 
     /// Returns a heartbeat with the settings, the subscription and the owned partitions of the
@@ -232,23 +274,27 @@ impl ConsumerMember<'_> {
 
         // A topic that the last lookup has not found, such as a deleted one, has no id and is
         // omitted.
-        let owned = indexes_by_topic(&self.owned).filter_map(|(topic, partitions)| {
-            let topic_id = *self.topic_ids.get(&**topic)?;
-            Some(
-                TopicPartitions::default()
+        let mut owned = Vec::new();
+        for (topic, partitions) in indexes_by_topic(&self.owned) {
+            if let Some(&topic_id) = self.topic_ids.get(&**topic) {
+                let owned_topic = TopicPartitions::default()
                     .with_topic_id(topic_id)
-                    .with_partitions(partitions),
-            )
-        });
-        request.topic_partitions = Some(owned.collect());
+                    .with_partitions(partitions);
+                owned.push(owned_topic);
+            }
+        }
+        request.topic_partitions = Some(owned);
 
         request
     }
 
     /// Revokes and adds partitions to reach the target assignment. Returns whether a heartbeat must
     /// acknowledge the change.
-    async fn apply_assignment(&mut self) -> Result<bool, ClientError> {
-        // The target is kept until all of it is applied, because the broker sends it only once.
+    ///
+    /// The target names topics by id, and can contain a new topic that the metadata lacks even
+    /// after a lookup. The member then applies the other topics, and keeps the target to try again
+    /// after the next heartbeat.
+    async fn apply_target(&mut self) -> Result<bool, ClientError> {
         let Some(target) = self.target.clone() else {
             return Ok(false);
         };
@@ -256,16 +302,15 @@ impl ConsumerMember<'_> {
         if !self.knows_topics(&target) {
             self.find_topics().await?;
         }
-
+        let is_fully_resolved = self.knows_topics(&target);
         let assigned = self.resolve(&target);
+
         let has_changed = assigned != self.owned;
         if has_changed {
             self.reconcile(assigned).await?;
         }
 
-        // The metadata may not contain a new topic yet. The member has then applied only the other
-        // topics, and keeps the target to try again after the next heartbeat.
-        if self.knows_topics(&target) {
+        if is_fully_resolved {
             self.target = None;
         }
         Ok(has_changed)
@@ -280,7 +325,7 @@ impl ConsumerMember<'_> {
         // Record the revocation now, so that the next heartbeat acknowledges it even if `assign`
         // fails below.
         self.owned.retain(|partition| assigned.contains(partition));
-        self.needs_full_heartbeat = true;
+        self.next_heartbeat = HeartbeatKind::Full;
 
         if !added.is_empty() {
             self.member.assign(added, self.changes).await?;
@@ -295,9 +340,8 @@ impl ConsumerMember<'_> {
         let heartbeat = || async {
             // This heartbeat omits the owned partitions, so it keeps the session alive without
             // acknowledging the revocation.
-            let _ = member
-                .call(&minimal_heartbeat(member), Duration::ZERO)
-                .await;
+            let request = minimal_heartbeat(member);
+            let _ = member.call(&request, NO_REBALANCE_WAIT).await;
         };
         member
             .revoke(partitions, self.changes, self.heartbeat_interval, heartbeat)
@@ -332,12 +376,12 @@ impl ConsumerMember<'_> {
         partitions
     }
 
-    /// Drops the partitions after the broker has fenced the member, which joins again.
+    /// Drops the partitions after the coordinator has fenced the member, which joins again.
     async fn drop_partitions(&mut self) {
         self.member.identity.lock().epoch = JOIN;
         self.target = None;
         self.has_assignment = false;
-        self.needs_full_heartbeat = true;
+        self.next_heartbeat = HeartbeatKind::Full;
 
         let lost = std::mem::take(&mut self.owned);
         if !lost.is_empty() {

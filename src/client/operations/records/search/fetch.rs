@@ -46,19 +46,16 @@ pub(super) async fn open(
 ) -> Result<Vec<PartitionSearch>, OperationError> {
     let mut partitions = find_leaders(client, request).await?;
 
-    let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for partition in &partitions {
-        if let Some(leader) = partition.leader {
-            by_leader
-                .entry(leader)
-                .or_default()
-                .push(partition.name.clone());
+    if let Some(cursor) = &request.cursor {
+        for (partition, (_, offsets)) in partitions.iter_mut().zip(&cursor.entries) {
+            partition.offsets = *offsets;
         }
     }
 
     // A search with a cursor already has its ranges, but sends these requests too. They find all
     // unresponsive leaders within one timeout, whereas the fetches might wait for one after the
     // other.
+    let by_leader = group_by_leader(&partitions);
     let mut lookups = Vec::new();
     for names in by_leader.values() {
         lookups.push(request.options.in_time(find_ranges(client, names, request)));
@@ -66,31 +63,40 @@ pub(super) async fn open(
     let results = join_all(lookups).await;
     let ranges_by_leader: BTreeMap<_, _> = by_leader.keys().copied().zip(results).collect();
 
-    for (index, partition) in partitions.iter_mut().enumerate() {
-        if let Some(cursor) = &request.cursor
-            && let Some((_, offsets)) = cursor.entries.get(index)
-        {
-            partition.offsets = *offsets;
-        }
-
-        match partition
-            .leader
-            .and_then(|leader| ranges_by_leader.get(&leader))
-        {
+    for partition in &mut partitions {
+        let leader = partition.leader;
+        match leader.and_then(|leader| ranges_by_leader.get(&leader)) {
             Some(Ok(ranges)) => {
                 if let Some(range) = ranges.get(&partition.name) {
                     range.apply_to(partition);
                 }
             }
-            Some(Err(OperationError::Client(error))) => {
-                partition.missing = Some(Missing::failed(partition.leader, error));
-            }
-            Some(Err(error)) => partition.missing = Some(Missing::new(partition.leader, error)),
+            Some(Err(error)) => partition.missing = Some(lookup_failure(leader, error)),
             None => partition.missing = Some(Missing::without_leader()),
         }
     }
 
     Ok(partitions)
+}
+
+/// Returns the names of the partitions of each leader. Omits the partitions without one.
+fn group_by_leader(partitions: &[PartitionSearch]) -> BTreeMap<i32, Vec<TopicPartition>> {
+    let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+    for partition in partitions {
+        if let Some(leader) = partition.leader {
+            let names = by_leader.entry(leader).or_default();
+            names.push(partition.name.clone());
+        }
+    }
+    by_leader
+}
+
+/// Describes a failed lookup of ranges, with the error code of the leader if there is one.
+fn lookup_failure(leader: Option<i32>, error: &OperationError) -> Missing {
+    match error {
+        OperationError::Client(error) => Missing::failed(leader, error),
+        _ => Missing::new(leader, error),
+    }
 }
 
 /// Returns the requested partitions with their leaders, but without their ranges. Fails if a topic
@@ -134,6 +140,7 @@ async fn find_ranges(
         isolation => find(request.until, isolation).await?,
     };
 
+    // The three maps have the same partitions, and thus the same order.
     let mut ranges = Ranges::new();
     let both_ends = ends.into_values().zip(uncommitted_ends.into_values());
     for ((name, start), (end, uncommitted_end)) in starts.into_iter().zip(both_ends) {
@@ -220,18 +227,25 @@ impl Fetcher<'_> {
     /// again.
     async fn refresh_leader(&mut self) -> Result<(), ClientError> {
         let name = &self.partition.name;
-        match self.options.in_time(self.client.topic(&name.topic)).await {
-            Ok(topic) if topic.id == self.partition.topic_id => {
-                self.partition.leader = topic.leader(name.partition).ok();
-                Ok(())
+        let deleted = || {
+            let message = format!("topic {} was deleted", name.topic);
+            ClientError::from(ApiError::new(ErrorCode::UnknownTopicId, Some(&message)))
+        };
+
+        let topic = match self.options.in_time(self.client.topic(&name.topic)).await {
+            Ok(topic) => topic,
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Err(deleted());
             }
             // The next attempt goes to the previous leader.
-            Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => Ok(()),
-            _ => {
-                let message = format!("topic {} was deleted", name.topic);
-                Err(ApiError::new(ErrorCode::UnknownTopicId, Some(&message)).into())
-            }
+            Err(_) => return Ok(()),
+        };
+        if topic.id != self.partition.topic_id {
+            return Err(deleted());
         }
+
+        self.partition.leader = topic.leader(name.partition).ok();
+        Ok(())
     }
 
     /// Fetches at `offset` once. A response without records is an error.

@@ -35,7 +35,7 @@ use super::{Bound, FoundRecord, Missing, RecordMatcher, ScanOptions};
 use crate::OperationError;
 pub use cursor::{Coverage, Cursor, PartitionCoverage, SearchOffsets};
 use fetch::Fetcher;
-use partition::{PartitionSearch, Rank};
+use partition::{PartitionSearch, Rank, WindowLimits};
 
 /// Limit for the matches that wait for their turn. Above it, the partitions that are needed last
 /// discard theirs.
@@ -230,12 +230,16 @@ impl Search {
         let available_bytes = self.options.memory.available_bytes();
         let held_bytes = self.memory_bytes();
 
-        let usable_bytes = available_bytes.saturating_add(held_bytes);
-        let buffered_bytes = BUFFERED_BYTES_MAX.min(usable_bytes / MEMORY_DIVISOR);
+        // The buffer gets a share of the memory, including what its matches already occupy.
+        let buffer_share_bytes = available_bytes.saturating_add(held_bytes) / MEMORY_DIVISOR;
+        let buffered_bytes = BUFFERED_BYTES_MAX.min(buffer_share_bytes);
+
+        // The responses are sized so that one of each partition fits into the buffer.
         let fetch_bytes =
             (buffered_bytes / self.partitions.len()).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX);
 
-        // Until the first response has arrived, assume the largest batch that the options allow.
+        // The responses in flight get another share. Until the first one has arrived, each is
+        // assumed to have the largest batch that the options allow.
         let response_bytes = self
             .response_bytes_max
             .unwrap_or(self.options.batch_bytes_max)
@@ -260,36 +264,19 @@ impl Search {
     async fn read<M: RecordMatcher>(&mut self, matcher: &mut M) -> Result<(), M::Error> {
         let mut indexes = self.ranked_indexes();
         indexes.retain(|index| self.partitions[*index].needs_fetch());
-        let Some(&first) = indexes.first() else {
+        let Some(&most_urgent) = indexes.first() else {
             return Ok(());
         };
 
         let limits = self.limits();
-        self.limit_memory(first, limits.buffered_bytes);
+        self.limit_memory(most_urgent, limits.buffered_bytes);
 
-        // The fetches are created in the order of the partitions, and `indexes` must match their
-        // results.
         indexes.truncate(limits.fetches);
-        indexes.sort_unstable();
-        let mut fetches = Vec::new();
-        for (index, partition) in self.partitions.iter_mut().enumerate() {
-            if indexes.contains(&index) {
-                let fetcher = Fetcher {
-                    client: &self.client,
-                    options: &self.options,
-                    partition,
-                    fetch_bytes: limits.fetch_bytes as i32,
-                };
-                fetches.push(fetcher.fetch());
-            }
-        }
-        let results = join_all(fetches).await;
-
-        for (index, result) in indexes.into_iter().zip(results) {
+        for (index, result) in self.fetch_all(&indexes, limits.fetch_bytes).await {
             match result {
                 Ok(Some(fetched)) => {
                     self.scan(index, fetched, &limits, matcher).await?;
-                    self.limit_memory(first, limits.buffered_bytes);
+                    self.limit_memory(most_urgent, limits.buffered_bytes);
                     yield_now().await;
                 }
                 // Records were deleted. The next round fetches from the new start of the range.
@@ -298,6 +285,27 @@ impl Search {
             }
         }
         Ok(())
+    }
+
+    /// Fetches concurrently for the partitions at `indexes`. Returns each result with its index.
+    async fn fetch_all(
+        &mut self,
+        indexes: &[usize],
+        fetch_bytes: usize,
+    ) -> Vec<(usize, Result<Option<FetchedBatches>, ClientError>)> {
+        let mut fetches = Vec::new();
+        for (index, partition) in self.partitions.iter_mut().enumerate() {
+            if indexes.contains(&index) {
+                let fetcher = Fetcher {
+                    client: &self.client,
+                    options: &self.options,
+                    partition,
+                    fetch_bytes: fetch_bytes as i32,
+                };
+                fetches.push(async move { (index, fetcher.fetch().await) });
+            }
+        }
+        join_all(fetches).await
     }
 
     /// Searches the response for the partition at `index`.
@@ -315,10 +323,12 @@ impl Search {
             .sum();
         self.response_bytes_max = self.response_bytes_max.max(Some(response_bytes));
 
-        let window_bytes = (limits.buffered_bytes / WINDOWS_PER_BUFFER).max(FETCH_BYTES_MIN);
-        let matches_max = self.remaining;
+        let window_limits = WindowLimits {
+            matches_max: self.remaining,
+            bytes_max: (limits.buffered_bytes / WINDOWS_PER_BUFFER).max(FETCH_BYTES_MIN),
+        };
         self.partitions[index]
-            .scan(fetched, &self.options, matches_max, window_bytes, matcher)
+            .scan(fetched, &self.options, window_limits, matcher)
             .await
     }
 
@@ -346,7 +356,7 @@ impl Search {
 
         for (index, partition) in self.partitions.iter_mut().enumerate() {
             let is_affected =
-                is_unreachable && partition.leader == leader && partition.rank(index).is_some();
+                is_unreachable && partition.leader == leader && partition.may_have_matches();
             if index == failed_index || is_affected {
                 partition.discard_window();
                 partition.missing = Some(Missing::failed(leader, error));

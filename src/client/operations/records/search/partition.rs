@@ -8,6 +8,17 @@
 //! newest first:   start ... remaining ... [ window ) position ... searched ... end
 //! oldest first:   start ... searched ... position [ window ) ... remaining ... end
 //! ```
+//!
+//! A window goes through three steps:
+//!
+//! 1. `scan` opens it with a Fetch response, and adds the matches of this and further responses.
+//!    If they exceed the `WindowLimits`, the window shrinks at its *far edge*, which is the one
+//!    away from the position.
+//! 2. Once it is read, `pop` returns its matches and moves the position past each.
+//! 3. Once it has no matches left, the position moves to its far edge, and the window is closed.
+//!
+//! The search merges the partitions by the timestamps of their next matches. While that match is
+//! unknown, a partition is ranked by the timestamp that it has reached instead.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -21,16 +32,30 @@ use tokio::task::yield_now;
 use super::{Order, PartitionCoverage, SearchOffsets};
 use crate::OperationError;
 use crate::records::scan::{Scan, ScanError};
-use crate::records::{FoundRecord, Missing, RecordMatcher, ScanOptions};
+use crate::records::{FoundRecord, Missing, RecordMatcher, ScanOptions, Verdict};
 
 /// Number of offsets in the first window if the newest records come first.
 const SPAN_INITIAL: i64 = 64;
 /// Maximum factor by which a window has more offsets than the previous one.
 const SPAN_GROWTH_MAX: f64 = 8.0;
 
-/// Key by which the partitions are merged: the timestamp and then the index of the partition, both
-/// negated if the newest records come first. The lowest rank is next.
-pub(super) type Rank = (i64, i64);
+/// Key by which the partitions are merged. The lowest rank is next, so both fields are negated if
+/// the newest records come first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Rank {
+    timestamp: i64,
+    /// Index of the partition in the request.
+    index: i64,
+}
+
+/// Limits for the matches of one window.
+#[derive(Clone, Copy)]
+pub(super) struct WindowLimits {
+    pub matches_max: usize,
+    /// A window always keeps one match, even a larger one. This is also the target for the size of
+    /// the batches of a window.
+    pub bytes_max: usize,
+}
 
 /// The range, the position and the current window of a search in one partition.
 pub(super) struct PartitionSearch {
@@ -44,9 +69,9 @@ pub(super) struct PartitionSearch {
 
     order: Order,
     window: Option<Window>,
-    /// The timestamp that the search has reached in this partition. It stands in for the timestamp
-    /// of the next match while that is unknown. `None` until a record has been read.
-    frontier: Option<i64>,
+    /// Timestamp at the far edge of the last closed window, or of the next match of a discarded
+    /// one. `None` until a record has been read.
+    reached_timestamp: Option<i64>,
     /// Number of offsets in the next window, if the newest records come first.
     span: i64,
 
@@ -72,8 +97,8 @@ struct Window {
     /// Covers the capacity of `undecodable`.
     reservation: Reservation,
 
-    /// Frontier of the partition after the matches have been returned.
-    frontier: Option<i64>,
+    /// Timestamp of the record at the far edge, where the next window continues.
+    far_edge_timestamp: Option<i64>,
 }
 
 impl Window {
@@ -101,14 +126,15 @@ impl Window {
         }
     }
 
-    /// Sets the frontier to the timestamp at the end of the window where the search continues.
-    /// `timestamps` are those of the first and the last record of a response.
-    fn update_frontier(&mut self, order: Order, timestamps: Option<(i64, i64)>) {
-        self.frontier = match order {
-            // That end is the first record of the window's first response, unless `add_match` has
-            // dropped matches and set the frontier itself.
-            Order::NewestFirst => self.frontier.or(timestamps.map(|(first, _)| first)),
-            Order::OldestFirst => timestamps.map(|(_, last)| last),
+    /// Updates the timestamp at the far edge after `scan` has read a response.
+    fn update_far_edge(&mut self, order: Order, scan: &Scan<'_>) {
+        let first_timestamp = scan.timestamps.map(|(first, _)| first);
+        let last_timestamp = scan.timestamps.map(|(_, last)| last);
+
+        self.far_edge_timestamp = match order {
+            // The far edge is the start of the window, so later responses do not change it.
+            Order::NewestFirst => self.far_edge_timestamp.or(first_timestamp),
+            Order::OldestFirst => last_timestamp,
         };
     }
 
@@ -130,41 +156,42 @@ impl Window {
         Ok(())
     }
 
-    /// Adds a match. Matches arrive in ascending order of offsets.
-    ///
-    /// A full window shrinks, and leaves the rest to a later window. If the oldest records come
-    /// first, it ends after this match. If the newest come first, it drops its oldest matches and
-    /// starts after them.
-    fn add_match(
-        &mut self,
-        found: FoundRecord,
-        order: Order,
-        matches_max: usize,
-        bytes_max: usize,
-    ) {
+    /// Adds a match. Matches arrive in ascending order of offsets. A full window shrinks at its far
+    /// edge, and leaves the rest to a later window.
+    fn add_match(&mut self, found: FoundRecord, order: Order, limits: WindowLimits) {
         let offset = found.consumed.record.offset;
         self.matches_bytes += found.memory_bytes();
         self.matches.push_back(found);
 
         match order {
             Order::OldestFirst => {
-                let is_full = self.matches.len() >= matches_max || self.matches_bytes > bytes_max;
+                let is_full = self.matches.len() >= limits.matches_max
+                    || self.matches_bytes > limits.bytes_max;
                 if is_full {
                     self.offsets.end = offset + 1;
                 }
             }
             Order::NewestFirst => {
                 // One match always stays, even if it is too large, so that the search advances.
-                while self.matches.len() > 1
-                    && (self.matches.len() > matches_max || self.matches_bytes > bytes_max)
-                    && let Some(oldest) = self.matches.pop_front()
-                {
-                    self.matches_bytes -= oldest.memory_bytes();
-                    self.offsets.start = oldest.consumed.record.offset + 1;
-                    self.frontier = Some(oldest.consumed.record.timestamp);
+                while self.matches.len() > 1 && self.exceeds(limits) {
+                    self.drop_oldest_match();
                 }
             }
         }
+    }
+
+    fn exceeds(&self, limits: WindowLimits) -> bool {
+        self.matches.len() > limits.matches_max || self.matches_bytes > limits.bytes_max
+    }
+
+    /// Moves the start of the window past its oldest match.
+    fn drop_oldest_match(&mut self) {
+        let Some(oldest) = self.matches.pop_front() else {
+            return;
+        };
+        self.matches_bytes -= oldest.memory_bytes();
+        self.offsets.start = oldest.consumed.record.offset + 1;
+        self.far_edge_timestamp = Some(oldest.consumed.record.timestamp);
     }
 }
 
@@ -179,7 +206,7 @@ impl PartitionSearch {
             missing: None,
             order,
             window: None,
-            frontier: None,
+            reached_timestamp: None,
             span: SPAN_INITIAL,
             earlier_undecodable: 0,
             batch_error: None,
@@ -198,7 +225,7 @@ impl PartitionSearch {
     }
 
     /// Returns the match that is next in this partition, if it is known.
-    fn head(&self) -> Option<&FoundRecord> {
+    fn next_match(&self) -> Option<&FoundRecord> {
         let window = self.window.as_ref().filter(|window| window.is_read())?;
         match self.order {
             Order::NewestFirst => window.matches.back(),
@@ -207,25 +234,43 @@ impl PartitionSearch {
     }
 
     pub fn needs_fetch(&self) -> bool {
-        self.missing.is_none() && self.head().is_none() && !self.remaining().is_empty()
+        self.missing.is_none() && self.next_match().is_none() && !self.remaining().is_empty()
+    }
+
+    pub fn may_have_matches(&self) -> bool {
+        self.next_match().is_some() || self.needs_fetch()
     }
 
     /// Returns `None` if the partition has nothing to return. `index` orders equal timestamps.
     pub fn rank(&self, index: usize) -> Option<Rank> {
-        let timestamp = match self.head() {
-            Some(head) => Some(head.consumed.record.timestamp),
-            None if self.needs_fetch() => self.frontier,
-            None => return None,
+        if !self.may_have_matches() {
+            return None;
+        }
+
+        let Some(timestamp) = self.next_timestamp() else {
+            // No record has been read yet, so this partition may have the next match.
+            return Some(Rank {
+                timestamp: i64::MIN,
+                index: i64::MIN,
+            });
         };
 
         let index = index as i64;
-        let rank = match (timestamp, self.order) {
-            // No timestamp is known yet, so this partition may have the next match.
-            (None, _) => (i64::MIN, i64::MIN),
-            (Some(timestamp), Order::NewestFirst) => (timestamp.saturating_neg(), -index),
-            (Some(timestamp), Order::OldestFirst) => (timestamp, index),
-        };
-        Some(rank)
+        Some(match self.order {
+            Order::NewestFirst => Rank {
+                timestamp: timestamp.saturating_neg(),
+                index: -index,
+            },
+            Order::OldestFirst => Rank { timestamp, index },
+        })
+    }
+
+    /// Returns the timestamp of the next match, or else the one that the search has reached.
+    fn next_timestamp(&self) -> Option<i64> {
+        match self.next_match() {
+            Some(found) => Some(found.consumed.record.timestamp),
+            None => self.reached_timestamp,
+        }
     }
 
     /// Returns the next match if it is known, and moves the position past it.
@@ -258,17 +303,20 @@ impl PartitionSearch {
             && window.is_read()
             && window.matches.is_empty()
         {
-            self.frontier = window.frontier.or(self.frontier);
+            self.reached_timestamp = window.far_edge_timestamp.or(self.reached_timestamp);
             self.move_past(window.offsets.clone());
-            self.discard_window();
+            self.remove_window();
         }
     }
 
-    /// Frees the memory of the window. The partition keeps its rank.
+    /// Frees the memory of the window, whose rest is read again later. The partition keeps its
+    /// rank.
     pub fn discard_window(&mut self) {
-        if let Some(head) = self.head() {
-            self.frontier = Some(head.consumed.record.timestamp);
-        }
+        self.reached_timestamp = self.next_timestamp();
+        self.remove_window();
+    }
+
+    fn remove_window(&mut self) {
         self.earlier_undecodable = self.count_undecodable();
         self.window = None;
     }
@@ -306,16 +354,9 @@ impl PartitionSearch {
     /// Starts a window with the first response for it.
     fn new_window(&self, fetched: &FetchedBatches) -> Window {
         let remaining = self.remaining();
-        let fetch_offset = self.fetch_offset();
-        let first_header = fetched.batches.first().map(|batch| batch.header);
-
-        let offsets = match (self.order, first_header) {
-            (Order::OldestFirst, _) => remaining.start..remaining.end.min(fetched.next_offset),
-            // Include all of the first batch. Otherwise, the next window would decompress it again.
-            (Order::NewestFirst, Some(AnyBatch::Current(first))) => {
-                first.base_offset.clamp(remaining.start, fetch_offset)..remaining.end
-            }
-            (Order::NewestFirst, _) => fetch_offset..remaining.end,
+        let offsets = match self.order {
+            Order::OldestFirst => remaining.start..remaining.end.min(fetched.next_offset),
+            Order::NewestFirst => self.extended_window_start(fetched)..remaining.end,
         };
 
         Window {
@@ -325,17 +366,27 @@ impl PartitionSearch {
         }
     }
 
-    /// Searches the response for [`Self::fetch_offset`], and keeps at most `matches_max` matches.
-    /// If the matcher fails or the future is dropped, the window is discarded.
-    ///
-    /// `window_bytes` limits the matches of a window, which always keeps one. It is also the target
-    /// for its fetched size.
+    /// Returns the start of a new window if the newest records come first. The first batch of a
+    /// response can begin before the fetch offset. The window includes all of that batch that is in
+    /// the range, because the next window would otherwise decompress it again.
+    fn extended_window_start(&self, fetched: &FetchedBatches) -> i64 {
+        let fetch_offset = self.fetch_offset();
+        match fetched.batches.first().map(|batch| batch.header) {
+            Some(AnyBatch::Current(header)) => header
+                .base_offset
+                .clamp(self.remaining().start, fetch_offset),
+            // The header of magic 0 and 1 has no base offset.
+            Some(AnyBatch::Legacy(_)) | None => fetch_offset,
+        }
+    }
+
+    /// Searches the response to a fetch at [`Self::fetch_offset`]. If the matcher fails or the
+    /// future is dropped, the window is discarded.
     pub async fn scan<M: RecordMatcher>(
         &mut self,
         fetched: FetchedBatches,
         options: &ScanOptions,
-        matches_max: usize,
-        window_bytes: usize,
+        limits: WindowLimits,
         matcher: &mut M,
     ) -> Result<(), M::Error> {
         // The window is put back only at the end, so that an error or a cancellation discards it.
@@ -347,14 +398,37 @@ impl PartitionSearch {
 
         let unread = window.fetch_offset..window.offsets.end;
         let mut scan = Scan::new(self.name.clone(), unread, options, fetched.batches);
-        for scanned in &mut scan {
+        self.collect_matches(&mut scan, &mut window, limits, &options.memory, matcher)
+            .await?;
+
+        window.update_far_edge(self.order, &scan);
+        window.fetch_offset = fetched.next_offset;
+        if window.is_read() {
+            self.span = window.next_span(limits.bytes_max);
+        }
+
+        self.window = Some(window);
+        self.close_finished_window();
+        Ok(())
+    }
+
+    /// Adds the matches and the undecodable records of `scan` to the window, up to its end.
+    async fn collect_matches<M: RecordMatcher>(
+        &mut self,
+        scan: &mut Scan<'_>,
+        window: &mut Window,
+        limits: WindowLimits,
+        memory: &Memory,
+        matcher: &mut M,
+    ) -> Result<(), M::Error> {
+        for scanned in scan {
             let found = match scanned {
                 Ok(found) => found,
                 Err(ScanError::Memory(error)) => return Err(OperationError::from(error).into()),
                 Err(ScanError::Unreadable { offsets, error }) => {
                     let describe = || format!("batch at offset {}: {error}", offsets.start);
                     self.batch_error.get_or_insert_with(describe);
-                    window.add_undecodable(offsets, &options.memory)?;
+                    window.add_undecodable(offsets, memory)?;
                     // The batch may have been a compression bomb, and the response can have
                     // hundreds of them.
                     yield_now().await;
@@ -365,35 +439,28 @@ impl PartitionSearch {
             let offset = found.consumed.record.offset;
             let is_aborted = found.transaction == Some(TransactionOutcome::Aborted);
             let verdict = if matcher.skips_aborted() && is_aborted {
-                false.into()
+                Verdict {
+                    is_match: false,
+                    is_undecodable: false,
+                }
             } else {
                 matcher.check(&found.consumed).await?
             };
 
             if verdict.is_undecodable {
-                window.add_undecodable(offset..offset + 1, &options.memory)?;
+                window.add_undecodable(offset..offset + 1, memory)?;
             }
             if verdict.is_match {
-                let found = found
-                    .detached(&options.memory)
-                    .map_err(OperationError::from)?;
-                window.add_match(found, self.order, matches_max, window_bytes);
+                let found = found.detached(memory).map_err(OperationError::from)?;
+                window.add_match(found, self.order, limits);
             }
 
-            // `add_match` may have moved the end of the window.
-            if offset + 1 >= window.offsets.end {
+            // A window that has just become full ends earlier than the scan.
+            let is_last_of_window = offset + 1 >= window.offsets.end;
+            if is_last_of_window {
                 break;
             }
         }
-
-        window.update_frontier(self.order, scan.timestamps);
-        window.fetch_offset = fetched.next_offset;
-        if window.is_read() {
-            self.span = window.next_span(window_bytes);
-        }
-
-        self.window = Some(window);
-        self.close_finished_window();
         Ok(())
     }
 
