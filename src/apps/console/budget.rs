@@ -4,6 +4,11 @@
 //! A request reserves a fixed amount while it is in progress, which also limits the number of
 //! streams and of changes. It reserves more for each buffer whose size a client can choose. A
 //! reservation never waits: it succeeds, or the request fails.
+//!
+//! Each request has an *owner*: its principal, or the network of a client without a login. A
+//! reservation succeeds only if the free bytes afterwards are at least as many as the owner then
+//! holds. A single owner can thus take half of the budget, a second one half of the rest, and so
+//! on, which leaves room for further owners.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,8 +29,7 @@ const REQUEST_BYTES_PER_REPLICA: usize = 64;
 /// Number of requests that fit in the budget, however large the cluster is.
 const REQUESTS_MIN: usize = 32;
 
-/// The limit, and the bytes that each owner holds. An owner is a principal, or the network of a
-/// client without a login.
+/// The total size of the budget, and the bytes that each owner holds.
 pub struct Budget {
     total_bytes: usize,
     used: Mutex<Used>,
@@ -39,16 +43,17 @@ struct Used {
     by_owner: HashMap<Owner, usize>,
 }
 
-/// The access of one request to the share of its owner. The request counts until the last clone is
-/// dropped.
+/// The handle with which one request reserves memory. The fixed cost of the request stays reserved
+/// until the last clone is dropped.
 #[derive(Clone)]
 pub struct Account {
-    limit: Arc<Limit>,
-    _request: Arc<Reservation>,
+    share: Arc<OwnerShare>,
+    _fixed_cost: Arc<Reservation>,
 }
 
-/// Charges the reservations of one request to its owner.
-struct Limit {
+/// The owner's share of the budget. Each request has its own instance, which charges the
+/// reservations of that request to the owner.
+struct OwnerShare {
     budget: Arc<Budget>,
     owner: Owner,
     /// Whether a reservation of the request has failed.
@@ -66,7 +71,7 @@ impl Budget {
     /// Admits a request in a cluster with this number of replicas. Fails if the share of the owner
     /// is used up.
     pub fn admit(self: &Arc<Self>, owner: Owner, replicas: usize) -> Result<Account, Error> {
-        let limit = Arc::new(Limit {
+        let share = Arc::new(OwnerShare {
             budget: self.clone(),
             owner,
             has_refused: AtomicBool::new(false),
@@ -76,37 +81,35 @@ impl Budget {
         // budget of a large cluster.
         let estimate_bytes = REQUEST_BYTES + replicas * REQUEST_BYTES_PER_REPLICA;
         let request_bytes = estimate_bytes.min(self.total_bytes / REQUESTS_MIN);
-        let request = Memory::limited_by(limit.clone()).reserve(request_bytes)?;
+        let fixed_cost = Memory::limited_by(share.clone()).reserve(request_bytes)?;
 
         Ok(Account {
-            limit,
-            _request: Arc::new(request),
+            share,
+            _fixed_cost: Arc::new(fixed_cost),
         })
     }
 }
 
-impl Limit {
+impl OwnerShare {
     /// Returns how many more bytes the owner may reserve.
-    ///
-    /// An owner can hold as much as it leaves free: half of the budget if it is alone, and a third
-    /// if there are two. A client can easily use many addresses, so clients without a login
-    /// together leave a quarter to the principals.
     fn available_bytes_with(&self, used: &Used) -> usize {
         let total_bytes = self.budget.total_bytes;
         let mut free_bytes = total_bytes - used.bytes;
+
+        // A client can easily use many addresses. Clients without a login are therefore limited to
+        // three quarters of the budget together, which leaves a quarter for the principals.
         if let Owner::Network(_) = self.owner {
             let anonymous_bytes_max = total_bytes / 4 * 3;
             free_bytes = free_bytes.min(anonymous_bytes_max - used.anonymous_bytes);
         }
 
-        // Each reserved byte adds to the held bytes and takes from the free bytes, so the two are
-        // equal after half of their difference.
+        // Reserving `n` bytes is allowed if `held + n <= free - n`, so `n <= (free - held) / 2`.
         let held_bytes = used.by_owner.get(&self.owner).copied().unwrap_or(0);
         free_bytes.saturating_sub(held_bytes) / 2
     }
 }
 
-impl MemoryLimit for Limit {
+impl MemoryLimit for OwnerShare {
     fn available_bytes(&self) -> usize {
         self.available_bytes_with(&self.budget.used.lock())
     }
@@ -146,12 +149,12 @@ impl MemoryLimit for Limit {
 
 impl Account {
     pub fn owner(&self) -> &Owner {
-        &self.limit.owner
+        &self.share.owner
     }
 
     /// Returns a handle with which the client crates reserve their buffers from this account.
     pub fn memory(&self) -> Memory {
-        Memory::limited_by(self.limit.clone())
+        Memory::limited_by(self.share.clone())
     }
 
     pub fn reserve(&self, bytes: usize) -> Result<Reservation, Error> {
@@ -161,7 +164,7 @@ impl Account {
     /// Fails if a reservation of this request has failed. The client crates report a failed
     /// reservation as a failure of a broker, so their error does not reveal the cause.
     pub fn check(&self) -> Result<(), Error> {
-        if self.limit.has_refused.load(Ordering::Relaxed) {
+        if self.share.has_refused.load(Ordering::Relaxed) {
             return Err(exhausted());
         }
         Ok(())

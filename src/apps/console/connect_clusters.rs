@@ -2,6 +2,10 @@
 //!
 //! Several pages need that list. A background task reads it on demand, so that a worker that hangs
 //! delays none of them.
+//!
+//! All requests share the latest *read* of the list while it is running or fresh; afterwards, the
+//! next request starts a new one. Each read keeps the outcome of its predecessor as a *fallback*,
+//! which requests get if the read takes too long.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::error::{Code, Error, sentence};
 
 /// A list up to this age is served without a new read.
-const CURRENT_AGE_MAX: Duration = Duration::from_secs(2);
+const FRESH_AGE_MAX: Duration = Duration::from_secs(2);
 /// A list up to this age is served if the read of a newer one is late.
 const FALLBACK_AGE_MAX: Duration = Duration::from_secs(60);
 /// The topics need one request for each connector, so they are read less often than the states.
@@ -56,9 +60,9 @@ struct ListRead {
 
 impl ListRead {
     /// Returns whether the read is still running or has started recently.
-    fn is_current(&self) -> bool {
+    fn is_running_or_fresh(&self) -> bool {
         let is_running = self.outcome.peek().is_none();
-        is_running || self.started_at.elapsed() <= CURRENT_AGE_MAX
+        is_running || self.started_at.elapsed() <= FRESH_AGE_MAX
     }
 
     /// Returns the outcome, if it is recent enough to stand in while the next read is late.
@@ -167,32 +171,36 @@ impl Cluster {
         }
     }
 
-    /// Returns the outcome of the latest read of the list. If that read is still running `wait`
-    /// after it has started, returns the outcome of the read before it, and fails if there is none.
+    /// Returns the list of connectors. `wait` limits the duration of the read, measured from its
+    /// start. If the read takes longer, this returns its fallback, or fails if it has none.
     pub async fn listing(self: &Arc<Self>, wait: Duration) -> Outcome {
         let read = self.join_or_start_read();
 
         // After a failed read, the cluster is probably still down, and waiting would delay each
         // page. The earlier error is then returned at once, unless the new read has finished.
-        let current = if matches!(read.fallback, Some(Err(_))) {
+        let has_previous_failed = matches!(read.fallback, Some(Err(_)));
+        let finished = if has_previous_failed {
             read.outcome.now_or_never()
         } else {
             let deadline = read.started_at + wait;
             timeout_at(deadline, read.outcome).await.ok()
         };
 
-        let Some(outcome) = current.or(read.fallback) else {
-            let why = format!("Connect cluster {} has not responded yet.", self.name);
-            return Err(Error::new(Code::Unavailable, why));
-        };
-        outcome
+        if let Some(outcome) = finished {
+            return outcome;
+        }
+        if let Some(outcome) = read.fallback {
+            return outcome;
+        }
+        let why = format!("Connect cluster {} has not responded yet.", self.name);
+        Err(Error::new(Code::Unavailable, why))
     }
 
-    /// Returns the latest read if it is current, and otherwise starts a new one.
+    /// Returns the latest read if it is running or fresh, and otherwise starts a new one.
     fn join_or_start_read(self: &Arc<Self>) -> ListRead {
         let mut latest = self.latest_read.lock();
         if let Some(read) = latest.as_ref()
-            && read.is_current()
+            && read.is_running_or_fresh()
         {
             return read.clone();
         }

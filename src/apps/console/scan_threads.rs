@@ -51,9 +51,9 @@ pub struct ScanThreads(Arc<BlockingPermits>);
 
 /// The waker of a scan. `Notify` stores a wake-up that arrives while the scan is being polled.
 #[derive(Default)]
-struct Woken(Notify);
+struct ScanWaker(Notify);
 
-impl Wake for Woken {
+impl Wake for ScanWaker {
     fn wake(self: Arc<Self>) {
         self.0.notify_one();
     }
@@ -86,7 +86,7 @@ impl ScanThreads {
         owner: &Owner,
         mut scan: BoxFuture<'static, Result<AnyValue, Error>>,
     ) -> Result<AnyValue, Error> {
-        let woken = Arc::new(Woken::default());
+        let woken = Arc::new(ScanWaker::default());
         loop {
             let waker = Waker::from(woken.clone());
             let permit = self.0.acquire(owner).await;
@@ -126,31 +126,44 @@ impl ScanThreads {
         scan: BoxFuture<'static, Result<(), Error>>,
         receiver: mpsc::Receiver<Item>,
     ) -> ItemStream {
-        // The scan needs a task of its own. The server does not poll the stream while the browser
-        // does not read. If the stream drove the scan, a scan that is granted a permit during such
-        // a pause would hold it without running, and block the scans of other users. Dropping the
-        // set aborts the task.
+        // The scan runs in a task of its own, because the server stops polling the stream while the
+        // browser does not read. A scan inside the stream could then hold a permit without running,
+        // and would block the scans of other users.
         let mut task = JoinSet::new();
         let threads = self.clone();
         task.spawn(async move { threads.run(&owner, scan).await });
 
-        let items = unfold((receiver, task), |(mut receiver, mut task)| async move {
-            let item = match receiver.recv().await {
-                Some(item) => Ok(item),
-                None => Err(error_of_scan(&mut task).await?),
-            };
-            Some((item, (receiver, task)))
+        let running = RunningScan { receiver, task };
+        let items = unfold(running, |mut running| async move {
+            let item = running.next().await?;
+            Some((item, running))
         });
         items.boxed()
     }
 }
 
-/// Waits for the end of a scan. Returns `None` if it has succeeded, or if an earlier call has
-/// returned its error.
-async fn error_of_scan(task: &mut JoinSet<Result<(), Error>>) -> Option<Error> {
-    match task.join_next().await? {
-        Ok(result) => result.err(),
-        Err(_) => Some(Error::internal()),
+/// A scan that sends items from its own task.
+struct RunningScan {
+    receiver: mpsc::Receiver<Item>,
+    /// Contains only the task of the scan. Dropping the set aborts that task.
+    task: JoinSet<Result<(), Error>>,
+}
+
+impl RunningScan {
+    /// Returns the next item. After the last one, returns the error of the scan if it has failed,
+    /// and then `None`.
+    async fn next(&mut self) -> Option<Result<Item, Error>> {
+        if let Some(item) = self.receiver.recv().await {
+            return Some(Ok(item));
+        }
+
+        // The set is empty if an earlier call has already returned the error.
+        let joined = self.task.join_next().await?;
+        match joined {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) => Some(Err(error)),
+            Err(_panicked) => Some(Err(Error::internal())),
+        }
     }
 }
 
@@ -170,7 +183,10 @@ mod tests {
     async fn endless_scans_take_turns_and_end_with_their_streams() {
         static RUNNING: AtomicUsize = AtomicUsize::new(0);
         let threads = ScanThreads::new();
+
+        // Each scan holds a sender of this channel, so the channel closes when all have ended.
         let (alive, mut ended) = mpsc::channel::<()>(1);
+        // In each turn, a scan sends the number of other scans that are running at that moment.
         let endless = |alive: mpsc::Sender<()>| {
             threads.stream(owner(), 1, |sender| async move {
                 let _alive = alive;
@@ -187,7 +203,9 @@ mod tests {
         let mut streams: Vec<_> = std::iter::repeat_n(alive, 50).map(endless).collect();
         for _ in 0..3 {
             for stream in &mut streams {
-                assert!(usize::from(stream.next().await.unwrap().unwrap().0[0]) < THREADS_MAX);
+                let Item(bytes) = stream.next().await.unwrap().unwrap();
+                let others = usize::from(bytes[0]);
+                assert!(others < THREADS_MAX);
             }
         }
 

@@ -143,28 +143,47 @@ mod tests {
         assert_eq!(embedded, listed);
     }
 
-    /// Returns the files that the page `path` links to, or that the module `path` imports before it
-    /// runs.
+    /// Returns the files that the browser loads together with `path`: the links of the HTML page,
+    /// or the static imports of a JavaScript module.
     fn dependencies(path: &str) -> Vec<String> {
+        const LINK_PREFIXES: [&str; 4] =
+            [" href=\"", " src=\"", " from \"", "import.meta.resolve(\""];
         let text = str::from_utf8(file(path).plain).unwrap();
-        let prefixes = [" href=\"", " src=\"", " from \"", "import.meta.resolve(\""];
-        let lines = text
-            .lines()
-            .filter(|line| !line.trim_start().starts_with('*'));
 
-        let links = lines.flat_map(|line| {
-            prefixes
-                .iter()
-                .filter_map(move |prefix| line.split_once(prefix))
-        });
+        let mut paths = Vec::new();
+        for line in text.lines() {
+            let is_doc_comment = line.trim_start().starts_with('*');
+            if is_doc_comment {
+                continue;
+            }
 
-        links
-            .filter_map(|(_, rest)| rest.split('"').next())
-            .filter(|link| path == "index.html" || link.starts_with('.'))
-            .map(|link| resolve(path, link))
-            .collect()
+            for prefix in LINK_PREFIXES {
+                let Some(link) = quoted_after(line, prefix) else {
+                    continue;
+                };
+                // In a module, only relative paths refer to files.
+                if path == "index.html" || link.starts_with('.') {
+                    paths.push(resolve(path, link));
+                }
+            }
+        }
+        paths
     }
 
+    /// Returns the text between the first `prefix` and the next double quote.
+    fn quoted_after<'a>(text: &'a str, prefix: &str) -> Option<&'a str> {
+        let (_, rest) = text.split_once(prefix)?;
+        rest.split('"').next()
+    }
+
+    /// Returns the module of the first screen in `registry.js`.
+    fn first_screen() -> &'static str {
+        let registry = str::from_utf8(file("registry.js").plain).unwrap();
+        let (_, screens) = registry.split_once("export const screens").unwrap();
+        quoted_after(screens, "import(\"./").unwrap()
+    }
+
+    /// Resolves a link that is relative to the file `base`.
     fn resolve(base: &str, link: &str) -> String {
         let mut segments: Vec<&str> = base.split('/').collect();
         segments.pop();
@@ -180,12 +199,7 @@ mod tests {
 
     #[test]
     fn the_first_page_has_at_most_100_kb() {
-        let registry = str::from_utf8(file("registry.js").plain).unwrap();
-        let (_, screens) = registry.split_once("export const screens").unwrap();
-        let (_, first) = screens.split_once("import(\"./").unwrap();
-        let first_screen = first.split('"').next().unwrap();
-
-        let mut pending = vec!["index.html".to_owned(), first_screen.to_owned()];
+        let mut pending = vec!["index.html".to_owned(), first_screen().to_owned()];
         let mut loaded = BTreeSet::new();
         while let Some(path) = pending.pop() {
             if loaded.insert(path.clone()) {

@@ -4,6 +4,9 @@
 //! must wait for the longest delay of these counts. Wrong passwords from one address therefore do
 //! not lock a user out at another.
 //!
+//! Each attempt is counted as a failure before its password is checked, so that concurrent attempts
+//! cannot bypass a delay. A successful login takes that failure back.
+//!
 //! A *network* is an IPv4 address, or the /64 of an IPv6 address, which one machine usually has.
 
 use std::collections::{HashMap, VecDeque};
@@ -14,8 +17,8 @@ use parking_lot::Mutex;
 /// Number of failures before the first delay. Many users can share an address.
 const FREE_PER_USER_AT_NETWORK: u32 = 5;
 const FREE_PER_NETWORK: u32 = 20;
-/// This limit applies to each period of [`MEMORY_MS`]. The delays leave one address at most 25
-/// attempts in that time, so it cannot reach the limit alone.
+/// A single address cannot use up this number. Its own delays allow it at most 25 attempts before
+/// the count of the user expires, as one of the tests shows.
 const FREE_PER_USER: u32 = 100;
 
 /// The delay starts at this value and doubles with each failure, up to [`DELAY_MS_MAX`].
@@ -24,8 +27,8 @@ const DELAY_MS_MAX: i64 = 60_000;
 /// Keeps the shift from overflowing. The delay reaches its maximum earlier.
 const DOUBLINGS_MAX: u32 = 16;
 
-/// Time after which failures are forgotten. `Source::has_expired` defines when it starts.
-const MEMORY_MS: i64 = 15 * 60 * 1000;
+/// Time after which a count is forgotten. See [`Source::has_expired`].
+const EXPIRY_MS: i64 = 15 * 60 * 1000;
 const ENTRIES_MAX: usize = 10_000;
 const KNOWN_NETWORKS_MAX: usize = 8;
 
@@ -55,8 +58,60 @@ struct Failures {
     count: u32,
     first_ms: i64,
     last_ms: i64,
-    /// Value of `last_ms` before the latest attempt, which a success restores.
-    previous_ms: i64,
+    /// Time of the attempt before the last one, for [`Self::take_back_last`].
+    second_last_ms: i64,
+}
+
+impl Backoff {
+    /// Counts an attempt as failed before it is checked, so that concurrent attempts are limited
+    /// too. The error is the number of seconds until the next attempt is allowed.
+    pub fn start_attempt(&self, user: &str, network: IpAddr, now_ms: i64) -> Result<(), u32> {
+        let mut attempts = self.0.lock();
+        let sources = attempts.sources(user, network);
+
+        if let Some(wait_ms @ 1..) = attempts.wait_ms(&sources, now_ms) {
+            // Rounds up, so that a client that waits this long is not refused again.
+            let wait_s = (wait_ms + 999) / 1000;
+            return Err(u32::try_from(wait_s).unwrap_or(u32::MAX));
+        }
+
+        attempts
+            .failures
+            .retain(|source, failures| !source.has_expired(failures, now_ms));
+        for source in sources {
+            attempts.record_failure(source, now_ms);
+        }
+        Ok(())
+    }
+
+    /// Forgets the failures of the user at this network, and makes the network a known one.
+    ///
+    /// The counts of the network and of the user are not reset. They only lose the failure that
+    /// `start_attempt` has added for this login. Otherwise, an attacker with one valid account
+    /// could log in between guesses at other accounts, and would never be delayed by these counts.
+    pub fn record_success(&self, user: &str, network: IpAddr) {
+        let mut attempts = self.0.lock();
+        for source in attempts.sources(user, network) {
+            if let Source::UserAtNetwork(..) = source {
+                attempts.failures.remove(&source);
+            } else if let Some(failures) = attempts.failures.get_mut(&source) {
+                failures.take_back_last();
+            }
+        }
+
+        let networks = attempts.known_networks.entry(user.to_owned()).or_default();
+        networks.retain(|other| *other != network);
+        networks.push_front(network);
+        networks.truncate(KNOWN_NETWORKS_MAX);
+    }
+}
+
+impl Failures {
+    /// Removes the last attempt, which has turned out to be successful.
+    fn take_back_last(&mut self) {
+        self.count = self.count.saturating_sub(1);
+        self.last_ms = self.second_last_ms;
+    }
 }
 
 impl Source {
@@ -85,7 +140,7 @@ impl Source {
             Self::User(_) => failures.first_ms,
             Self::UserAtNetwork(..) | Self::Network(_) => failures.last_ms,
         };
-        now_ms - since_ms >= MEMORY_MS
+        now_ms - since_ms >= EXPIRY_MS
     }
 }
 
@@ -128,10 +183,10 @@ impl Attempts {
             count: 0,
             first_ms: now_ms,
             last_ms: now_ms,
-            previous_ms: now_ms,
+            second_last_ms: now_ms,
         });
         failures.count = failures.count.saturating_add(1);
-        failures.previous_ms = failures.last_ms;
+        failures.second_last_ms = failures.last_ms;
         failures.last_ms = now_ms;
     }
 
@@ -146,51 +201,6 @@ impl Attempts {
         if let Some(source) = evicted {
             self.failures.remove(&source);
         }
-    }
-}
-
-impl Backoff {
-    /// Counts an attempt as failed before it is checked, so that concurrent attempts are limited
-    /// too. The error is the number of seconds until the next attempt is allowed.
-    pub fn start_attempt(&self, user: &str, network: IpAddr, now_ms: i64) -> Result<(), u32> {
-        let mut attempts = self.0.lock();
-        let sources = attempts.sources(user, network);
-
-        if let Some(wait_ms @ 1..) = attempts.wait_ms(&sources, now_ms) {
-            // Rounds up, so that a client that waits this long is not refused again.
-            let wait_s = (wait_ms + 999) / 1000;
-            return Err(u32::try_from(wait_s).unwrap_or(u32::MAX));
-        }
-
-        attempts
-            .failures
-            .retain(|source, failures| !source.has_expired(failures, now_ms));
-        for source in sources {
-            attempts.record_failure(source, now_ms);
-        }
-        Ok(())
-    }
-
-    /// Forgets the failures of the user at this network, and makes the network a known one.
-    ///
-    /// The counts of the network and of the user are not reset. They only lose the failure that
-    /// `start_attempt` has added for this login. Otherwise, an attacker with one valid account
-    /// could log in between guesses at other accounts, and would never be delayed by these counts.
-    pub fn record_success(&self, user: &str, network: IpAddr) {
-        let mut attempts = self.0.lock();
-        for source in attempts.sources(user, network) {
-            if let Source::UserAtNetwork(..) = source {
-                attempts.failures.remove(&source);
-            } else if let Some(failures) = attempts.failures.get_mut(&source) {
-                failures.count = failures.count.saturating_sub(1);
-                failures.last_ms = failures.previous_ms;
-            }
-        }
-
-        let networks = attempts.known_networks.entry(user.to_owned()).or_default();
-        networks.retain(|other| *other != network);
-        networks.push_front(network);
-        networks.truncate(KNOWN_NETWORKS_MAX);
     }
 }
 
@@ -261,13 +271,17 @@ mod tests {
         let backoff = Backoff::default();
         let guess =
             |number: i64, now_ms| backoff.start_attempt(&number.to_string(), address(1), now_ms);
+
+        // Use up the free attempts of the network, which delays it for one second.
         assert!((0..20).all(|number| guess(number, 0).is_ok()));
 
-        for now_ms in [1000, 1000, MEMORY_MS - 1] {
+        // Successful logins cause no further delay, even directly after one another.
+        for now_ms in [1000, 1000, EXPIRY_MS - 1] {
             assert_eq!(backoff.start_attempt(USER, address(1), now_ms), Ok(()));
             backoff.record_success(USER, address(1));
         }
 
-        assert!((0..20).all(|number| guess(number, MEMORY_MS).is_ok()));
+        // They have not postponed the expiry of the failures either.
+        assert!((0..20).all(|number| guess(number, EXPIRY_MS).is_ok()));
     }
 }

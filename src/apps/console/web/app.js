@@ -23,22 +23,19 @@ function NotFound() {
 }
 
 /**
- * Performs the redirect from `#/`. When another screen opens, it scrolls to the top, and moves the
- * focus to that screen unless it is the first.
+ * Scrolls to the top when a screen opens. If it replaces another screen, it also gets the focus, as
+ * a newly loaded page would.
  * @param {string} screenKey
  * @param {boolean} isRedirecting A redirect does not count as a screen.
  */
 function useScreenChange(screenKey, isRedirecting) {
-  const isFirst = useRef(true);
-
-  useLayoutEffect(() => {
-    if (isRedirecting) navigate(href([screens[0].path]), { replace: true });
-  }, [isRedirecting]);
+  const hasShownScreen = useRef(false);
 
   useEffect(() => {
-    if (!isFirst.current) document.querySelector("main")?.focus({ preventScroll: true });
-    if (!isRedirecting) isFirst.current = false;
+    if (hasShownScreen.current) document.querySelector("main")?.focus({ preventScroll: true });
     scrollTo(0, 0);
+
+    if (!isRedirecting) hasShownScreen.current = true;
   }, [screenKey]);
 }
 
@@ -49,6 +46,9 @@ function Router() {
 
   // `#/` redirects to the first screen if no screen has the empty path.
   const isRedirecting = !screen && segments.length === 0;
+  useLayoutEffect(() => {
+    if (isRedirecting) navigate(href([screens[0].path]), { replace: true });
+  }, [isRedirecting]);
 
   // A screen keeps its state when only the tab or the query changes.
   const key = JSON.stringify([screen?.path, { ...params, tab: undefined }]);
@@ -60,26 +60,31 @@ function Router() {
 }
 
 function App() {
-  const current = session.use();
+  const currentSession = session.use();
   const { segments } = useRoute();
+
   const [error, setError] = useState(null);
-  const start = () => void loadSession().catch(setError);
-  useLayoutEffect(start, []);
+  const requestSession = () => {
+    loadSession().catch(setError);
+  };
+  useLayoutEffect(requestSession, []);
+
   document.documentElement.dataset.theme = theme.use();
 
-  if (!current) {
+  if (!currentSession) {
     if (!error) return null;
     return html`<main class="centered">
-      <${ErrorState} error=${error} onRetry=${start} level="1" />
+      <${ErrorState} error=${error} onRetry=${requestSession} level="1" />
     </main>`;
   }
 
-  if (!current.user || segments[0] === "login") {
+  const { user, node } = currentSession;
+  if (!user || segments[0] === "login") {
     return html`<main class="centered"><${Lazy} load=${loadLogin} /></main>`;
   }
 
-  return html`<${Shell} key=${current.user.principal}>
-    ${current.node.is_broker ? html`<${Router} />` : html`<${Lazy} load=${loadController} />`}
+  return html`<${Shell} key=${user.principal}>
+    ${node.is_broker ? html`<${Router} />` : html`<${Lazy} load=${loadController} />`}
   <//>`;
 }
 

@@ -153,7 +153,34 @@ export const brokerTabs = [
 ];
 
 /**
+ * Links to a setting of the broker whose screen is open, or else of the console's own node.
+ * @param {string} name
+ * @param {string[]} segments The path of the open screen.
+ */
+function brokerSettingHref(name, segments) {
+  // The path of a broker's screen is `cluster/brokers/ID`.
+  const openBroker = segments[0] === "cluster" ? segments[2] : undefined;
+  const broker = openBroker || String(session.get()?.node.id);
+  return href(["cluster", "brokers", broker, "settings"], { filter: name });
+}
+
+/**
+ * Links to a setting of the topic whose screen is open, or else to the list of topics.
+ * @param {string} name
+ * @param {string[]} segments The path of the open screen.
+ */
+function topicSettingHref(name, segments) {
+  // The path of a topic's screen is `topics/NAME`.
+  const openTopic = segments[0] === "topics" ? segments[1] : undefined;
+  if (openTopic) return href(["topics", openTopic, "settings"], { filter: name });
+  return href(["topics"], { setting: name });
+}
+
+/**
  * Kinds of results of the quick search. The palette ignores other kinds.
+ *
+ * `href` gets the name of a result, the path of the open screen, and the detail of the result, such
+ * as the cluster of a connector or the principal of a client.
  * @type {Record<string, {
  *   icon: IconName,
  *   href: (name: string, segments: string[], detail: string) => string,
@@ -165,22 +192,10 @@ export const searchKinds = {
   connector: { icon: "connect", href: (name, _, cluster) => href(["connect", cluster, name]) },
   subject: { icon: "schema", href: (name) => href(["schemas", name]) },
   user: { icon: "user", href: (name) => href(["access", "acls"], { principal: name }) },
-  broker_setting: {
-    icon: "cluster",
-    href: (name, [screen, , broker]) => {
-      const id = (screen === "cluster" && broker) || String(session.get()?.node.id);
-      return href(["cluster", "brokers", id, "settings"], { filter: name });
-    },
-  },
+  broker_setting: { icon: "cluster", href: brokerSettingHref },
   client: {
     icon: "client",
     href: (name, _, principal) => href(["clients"], { principal, client_id: name }),
   },
-  topic_setting: {
-    icon: "settings",
-    href: (name, [screen, topic]) =>
-      screen === "topics" && topic
-        ? href(["topics", topic, "settings"], { filter: name })
-        : href(["topics"], { setting: name }),
-  },
+  topic_setting: { icon: "settings", href: topicSettingHref },
 };

@@ -15,7 +15,7 @@ use std::ops::Bound;
 use ottla_api::Ctx;
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::ids::is_internal_topic;
-use ottla_client_operations::lineage::{Direction, successful_rows};
+use ottla_client_operations::lineage::{Direction, Traffic, successful_rows};
 use ottla_metadata::image::{Acl, Topic};
 use serde::{Deserialize, Serialize};
 
@@ -270,7 +270,10 @@ fn permitted_direction(acl: &Acl) -> Option<Direction> {
 fn used_topics(sources: &Sources) -> BTreeMap<(&str, Direction), BTreeSet<&str>> {
     let mut used: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
     for application in &sources.applications {
-        for (direction, topic, ..) in successful_rows(application) {
+        for Traffic {
+            direction, topic, ..
+        } in successful_rows(application)
+        {
             let principal = application.principal.as_deref();
             for principal in principal.into_iter().chain([ALL_PRINCIPALS]) {
                 used.entry((principal, direction))

@@ -7,6 +7,13 @@ import { zone } from "./store.js";
 
 /** @typedef {string | bigint | number} Numeric A string holds a 64-bit integer. */
 
+const SECOND_MS = 1000;
+const MINUTE_MS = 60 * SECOND_MS;
+const HOUR_MS = 60 * MINUTE_MS;
+const DAY_MS = 24 * HOUR_MS;
+const WEEK_MS = 7 * DAY_MS;
+const YEAR_MS = 365 * DAY_MS;
+
 const whole = new Intl.NumberFormat("en");
 const short = new Intl.NumberFormat("en", { notation: "compact", maximumSignificantDigits: 3 });
 const rounded = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
@@ -50,7 +57,7 @@ export function bytes(/** @type {Numeric} */ size) {
 /** Rounded duration in its largest unit: "7 days", "1.5 hours". */
 export function duration(/** @type {Numeric} */ durationMs) {
   const ms = Number(durationMs);
-  const units = { year: 31536e6, day: 864e5, hour: 36e5, minute: 6e4, second: 1e3 };
+  const units = { year: YEAR_MS, day: DAY_MS, hour: HOUR_MS, minute: MINUTE_MS, second: SECOND_MS };
   for (const [unit, unitMs] of Object.entries(units)) {
     if (Math.abs(ms) >= unitMs) return plural(Math.round((ms / unitMs) * 10) / 10, unit);
   }
@@ -81,9 +88,13 @@ export function zoneName(timeMs = Date.now()) {
  */
 export function timeParts(timeMs) {
   const ms = Number(timeMs);
-  if (!(ms >= 0 && ms < Date.UTC(9999, 11, 31))) return null;
+  const isInRange = ms >= 0 && ms < Date.UTC(9999, 11, 31);
+  if (!isInRange) return null;
 
-  const [date, clock, millis] = new Date(ms + offsetMinutes(ms) * 6e4).toISOString().split(/[T.Z]/);
+  // `toISOString` always formats in UTC, so the time is first shifted by the offset of the zone.
+  // The result has the form "2030-01-31T12:00:00.000Z".
+  const shifted = new Date(ms + offsetMinutes(ms) * MINUTE_MS);
+  const [date, clock, millis] = shifted.toISOString().split(/[T.Z]/);
   return { date, clock, millis, zone: zoneName(ms), iso: new Date(ms).toISOString() };
 }
 
@@ -94,18 +105,24 @@ export function timeParts(timeMs) {
 export const parseTime = (/** @type {string} */ text) =>
   String(Date.parse(zone.get() === "utc" ? `${text}Z` : text));
 
+/**
+ * Maps each name of a unit to its factor.
+ * @param {number} factor
+ * @param {string[]} names
+ */
+const unitWithNames = (factor, names) =>
+  Object.fromEntries(names.map((name) => [name, BigInt(factor)]));
+
 /** The names of each unit include those that `duration` writes. */
-const DURATION_UNITS = Object.fromEntries(
-  Object.entries({
-    ms: 1n,
-    "s second seconds": 1000n,
-    "m min minute minutes": 60_000n,
-    "h hour hours": 3_600_000n,
-    "d day days": 86_400_000n,
-    "w week weeks": 604_800_000n,
-    "y year years": 31_536_000_000n,
-  }).flatMap(([names, unitMs]) => names.split(" ").map((name) => [name, unitMs])),
-);
+const DURATION_UNITS = {
+  ...unitWithNames(1, ["ms"]),
+  ...unitWithNames(SECOND_MS, ["s", "second", "seconds"]),
+  ...unitWithNames(MINUTE_MS, ["m", "min", "minute", "minutes"]),
+  ...unitWithNames(HOUR_MS, ["h", "hour", "hours"]),
+  ...unitWithNames(DAY_MS, ["d", "day", "days"]),
+  ...unitWithNames(WEEK_MS, ["w", "week", "weeks"]),
+  ...unitWithNames(YEAR_MS, ["y", "year", "years"]),
+};
 const SIZE_UNITS = { b: 1n, kb: 10n ** 3n, mb: 10n ** 6n, gb: 10n ** 9n, tb: 10n ** 12n };
 const BINARY_UNITS = { kib: 1n << 10n, mib: 1n << 20n, gib: 1n << 30n, tib: 1n << 40n };
 const INT64_MAX = "9223372036854775807";
@@ -159,8 +176,11 @@ export function parseSetting(name, text) {
  */
 export function explainSetting(name, value) {
   if (value === null || !(isDuration(name) || isSize(name))) return null;
-  if (value === INT64_MAX || (value === "-1" && name.startsWith("retention."))) return "unlimited";
 
-  if (!/^[1-9]\d{3,}$/.test(value)) return null;
+  const isUnlimitedRetention = value === "-1" && name.startsWith("retention.");
+  if (value === INT64_MAX || isUnlimitedRetention) return "unlimited";
+
+  const isAtLeastThousand = /^[1-9]\d{3,}$/.test(value);
+  if (!isAtLeastThousand) return null;
   return isDuration(name) ? duration(value) : bytes(value);
 }

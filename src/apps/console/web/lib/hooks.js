@@ -105,6 +105,35 @@ export function useApi(path, query, { everyMs } = {}) {
 }
 
 /**
+ * @typedef {object} StreamState
+ * @property {"idle" | "open" | "ended" | "cancelled" | "failed"} status
+ * @property {ApiError} [error] Why the stream has failed.
+ */
+
+/**
+ * Reads a stream to its end, and reports its items and its outcome. It reports nothing after
+ * `request.signal` has been aborted.
+ * @template {Api.StreamPath} P
+ * @param {P} path
+ * @param {{query?: Api.Parameters<P>, body?: Api.Body<P>, signal: AbortSignal}} request
+ * @param {object} handlers
+ * @param {(items: Api.Item<P>[]) => void} handlers.onItems
+ * @param {() => void} handlers.onEnd
+ * @param {(error: ApiError) => void} handlers.onError
+ */
+async function readStream(path, request, { onItems, onEnd, onError }) {
+  const { signal } = request;
+  try {
+    for await (const items of stream(path, request)) {
+      if (!signal.aborted) onItems(items);
+    }
+    if (!signal.aborted) onEnd();
+  } catch (error) {
+    if (!signal.aborted) onError(/** @type {ApiError} */ (error));
+  }
+}
+
+/**
  * Reads a stream. It starts again when the path, query or body changes. A null path reads nothing.
  * A page holds at most one stream, because browsers open only six connections to a host.
  * @template {Api.StreamPath} P
@@ -120,10 +149,7 @@ export function useApi(path, query, { everyMs } = {}) {
  */
 export function useStream(path, options) {
   const { query, body, isLive = false } = options;
-  /**
-   * @typedef {{status: "idle" | "open" | "ended" | "cancelled" | "failed", error?: ApiError}} State
-   */
-  const [state, setState] = useState(/** @type {State} */ ({ status: "idle" }));
+  const [state, setState] = useState(/** @type {StreamState} */ ({ status: "idle" }));
   const [attempt, setAttempt] = useState(0);
   // A new request or a restart has another key, so an earlier cancellation does not apply to it.
   const [cancelledKey, setCancelledKey] = useState(/** @type {string | null} */ (null));
@@ -143,7 +169,6 @@ export function useStream(path, options) {
   /** Opens the stream, and returns the function that closes it. */
   function connect(/** @type {P} */ streamPath) {
     const abort = new AbortController();
-    const { signal } = abort;
     let reconnectTimer = 0;
 
     const fail = (/** @type {ApiError} */ error) => {
@@ -153,20 +178,16 @@ export function useStream(path, options) {
       const reconnects = isLive && TRANSIENT.includes(error.code);
       if (reconnects) reconnectTimer = setTimeout(restart, RECONNECT_MS);
     };
-    const read = async () => {
-      setState({ status: "open" });
-      callbacks.current.onStart?.();
-      try {
-        for await (const items of stream(streamPath, { query, body, signal })) {
-          if (!signal.aborted) callbacks.current.onItems(items);
-        }
-        if (!signal.aborted) setState({ status: "ended" });
-      } catch (error) {
-        if (!signal.aborted) fail(/** @type {ApiError} */ (error));
-      }
-    };
 
-    read();
+    setState({ status: "open" });
+    callbacks.current.onStart?.();
+    const request = { query, body, signal: abort.signal };
+    readStream(streamPath, request, {
+      onItems: (items) => callbacks.current.onItems(items),
+      onEnd: () => setState({ status: "ended" }),
+      onError: fail,
+    });
+
     return () => {
       abort.abort();
       clearTimeout(reconnectTimer);
@@ -176,6 +197,7 @@ export function useStream(path, options) {
   useLayoutEffect(() => {
     if (isCancelled) return setState({ status: "cancelled" });
 
+    // If the user returns to a request that was cancelled earlier, it must run again.
     setCancelledKey(null);
     if (path === null || isPaused) return setState({ status: "idle" });
     return connect(path);

@@ -12,37 +12,54 @@
  */
 
 const DEPTH_MAX = 128;
+
+// The tokens of JSON. The flag `y` makes a pattern match only at the position of the parser.
 const SPACE = /[ \t\r\n]*/y;
 const LITERAL = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y;
-const UNESCAPED = /[^"\\\x00-\x1f]*/y;
-const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
+const PLAIN_CHARACTERS = /[^"\\\x00-\x1f]*/y;
+const ESCAPE_SEQUENCE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
+
 /** @type {Lookup<string, string>} */
-const ESCAPED = { b: "\b", f: "\f", n: "\n", r: "\r", t: "\t" };
+const CONTROL_BY_ESCAPE_LETTER = { b: "\b", f: "\f", n: "\n", r: "\r", t: "\t" };
 /** @type {Lookup<string, JsonNode["kind"]>} */
-const KINDS = { t: "boolean", f: "boolean", n: "null" };
+const KIND_BY_FIRST_LETTER = { t: "boolean", f: "boolean", n: "null" };
 
 /** Decodes the source text of a string, including its quotes. */
-export const unquote = (/** @type {string} */ text) =>
-  text
-    .slice(1, -1)
-    .replace(/\\(?:u(.{4})|(.))/g, (_, hex, char) =>
-      hex ? String.fromCharCode(parseInt(hex, 16)) : (ESCAPED[char] ?? char),
-    );
+export function unquote(/** @type {string} */ text) {
+  const content = text.slice(1, -1);
+
+  // A backslash precedes either `u` with four hexadecimal digits, or a single character.
+  return content.replace(/\\(?:u(.{4})|(.))/g, (_, hexDigits, character) => {
+    if (hexDigits) return String.fromCharCode(parseInt(hexDigits, 16));
+    return CONTROL_BY_ESCAPE_LETTER[character] ?? character;
+  });
+}
+
+/**
+ * Matches an escaped backslash, a surrogate pair, or a single `\uXXXX`. The first alternative keeps
+ * the second backslash in `\\u00fc` from being read as the start of a sequence.
+ */
+const UNICODE_ESCAPE = /\\\\|\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}/gi;
+/** Quotes, backslashes, and the invisible Unicode categories "other" (C) and "separator" (Z). */
+const MUST_STAY_ESCAPED = /["\\\p{C}\p{Z}]/u;
 
 /**
  * Replaces escape sequences such as `\u00fc` by their characters. Invisible characters stay
  * escaped.
  */
 export const withCharacters = (/** @type {string} */ json) =>
-  json.replace(/\\\\|\\ud[89ab][\da-f]{2}\\ud[c-f][\da-f]{2}|\\u[\da-f]{4}/gi, (escape) => {
+  json.replace(UNICODE_ESCAPE, (escape) => {
     const character = unquote(`"${escape}"`);
-    return /["\\\p{C}\p{Z}]/u.test(character) ? escape : character;
+    return MUST_STAY_ESCAPED.test(character) ? escape : character;
   });
+
+/** The start of the Unicode block that has a symbol for each control character, in their order. */
+const FIRST_CONTROL_SYMBOL = 0x2400;
 
 /** Replaces control characters, except white space, by their symbols such as ␛. */
 export const withSymbols = (/** @type {string} */ text) =>
   text.replace(/[\0-\x08\x0b\x0c\x0e-\x1f]/g, (control) =>
-    String.fromCharCode(0x2400 + control.charCodeAt(0)),
+    String.fromCharCode(FIRST_CONTROL_SYMBOL + control.charCodeAt(0)),
   );
 
 /** A recursive descent parser. Each `read` method returns null if the source is invalid. */
@@ -101,7 +118,7 @@ class Parser {
   readLiteral() {
     const start = this.position;
     if (!this.skip(LITERAL)) return null;
-    return this.nodeFrom(start, KINDS[this.source[start]] ?? "number");
+    return this.nodeFrom(start, KIND_BY_FIRST_LETTER[this.source[start]] ?? "number");
   }
 
   readString() {
@@ -111,8 +128,8 @@ class Parser {
     // One pattern for the whole string would overflow the stack of the regular expression engine
     // on large values.
     do {
-      this.skip(UNESCAPED);
-    } while (this.skip(ESCAPE));
+      this.skip(PLAIN_CHARACTERS);
+    } while (this.skip(ESCAPE_SEQUENCE));
 
     if (this.source[this.position] !== '"') return null;
     this.position++;

@@ -4,6 +4,9 @@ import { createStore } from "./store.js";
 
 /** @typedef {Record<string, string | number | bigint | boolean | null | undefined>} Query */
 
+/** Matches `#/PATH?QUERY`, and captures both parts. The query is optional. */
+const ROUTE_PATTERN = /^#\/([^?]*)\??(.*)$/s;
+
 function decode(/** @type {string} */ segment) {
   try {
     return decodeURIComponent(segment);
@@ -12,8 +15,12 @@ function decode(/** @type {string} */ segment) {
   }
 }
 
+/** Parses the current URL. A fragment of another form counts as `#/`. */
 function read() {
-  const [, path = "", query = ""] = /^#\/([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
+  const parts = ROUTE_PATTERN.exec(location.hash);
+  const path = parts ? parts[1] : "";
+  const query = parts ? parts[2] : "";
+
   return {
     segments: path ? path.split("/").map(decode) : [],
     query: Object.fromEntries(new URLSearchParams(query)),
@@ -66,7 +73,9 @@ export function setQuery(changes, { push = false } = {}) {
 }
 
 /**
- * Returns the values of the `:name` parts of `path`, or null if the segments do not match.
+ * Matches the segments of a URL against a pattern such as `topics/:topic/:tab?`. A part that starts
+ * with `:` is a parameter, and a final `?` makes it optional. Returns the values of the parameters,
+ * or null if the segments do not match.
  * @param {string} path
  * @param {string[]} segments
  */
@@ -77,9 +86,16 @@ export function match(path, segments) {
   /** @type {Record<string, string>} */
   const params = {};
   for (const [index, part] of parts.entries()) {
-    if (index >= segments.length) return part.endsWith("?") ? params : null;
-    if (part.startsWith(":")) params[part.replace(/[:?]/g, "")] = segments[index];
-    else if (part !== segments[index]) return null;
+    const isParameter = part.startsWith(":");
+    const isOptional = part.endsWith("?");
+    if (index >= segments.length) return isOptional ? params : null;
+
+    if (isParameter) {
+      const name = part.replace(/[:?]/g, "");
+      params[name] = segments[index];
+    } else if (part !== segments[index]) {
+      return null;
+    }
   }
   return params;
 }

@@ -20,7 +20,7 @@ const TABS = [
 ];
 const FAILURES_MAX = 5;
 
-const heading = (/** @type {Api.TraceCause} */ { exception, message }) =>
+const heading = (/** @type {Omit<Api.TraceCause, "frames">} */ { exception, message }) =>
   [exception, message].filter(Boolean).join(": ");
 
 /** Names the failed instances: "Tasks 0, 2" or "The connector". */
@@ -32,7 +32,7 @@ function subjectOf(/** @type {Api.InstanceView[]} */ instances) {
 
 /** An exception that the root cause has led to. */
 function consequence(/** @type {Api.TraceCause} */ { exception, message }) {
-  const text = heading({ exception: exception && simpleName(exception), message, frames: "" });
+  const text = heading({ exception: exception && simpleName(exception), message });
   return html`<li class="clamped">Led to ${text}</li>`;
 }
 
@@ -161,7 +161,12 @@ function Figures({ connector, instances, offsets }) {
 
 /** @param {TabProps} props */
 function Actions({ connector, instances, operate_denied: denied }) {
-  const state = instances[0]?.state;
+  // The first instance is the connector itself, and the others are its tasks.
+  const ownState = instances[0]?.state;
+  const isStopped = ownState === "stopped";
+  const canResume = isStopped || ownState === "paused";
+  const hasFailure = connector.state === "failed";
+
   /**
    * @type {(action: Parameters<typeof Operate>[0]["action"], rest?: {kind: "primary"}) => Children}
    */
@@ -169,12 +174,12 @@ function Actions({ connector, instances, operate_denied: denied }) {
     html`<${Operate} key=${action} connector=${connector} action=${action} denied=${denied}
       ...${rest} />`;
 
-  return [
-    connector.state === "failed" && button("restart_failed", { kind: "primary" }),
-    button(state === "paused" || state === "stopped" ? "resume" : "pause"),
-    state !== "stopped" && [button("stop"), button("restart")],
-    button("delete"),
-  ];
+  return html`
+    ${hasFailure && button("restart_failed", { kind: "primary" })}
+    ${button(canResume ? "resume" : "pause")}
+    ${!isStopped && button("stop")}
+    ${!isStopped && button("restart")}
+    ${button("delete")}`;
 }
 
 /** @param {{connector: TabProps["connector"]}} props */

@@ -81,7 +81,10 @@ const denial = (
   !operations.includes(operation.toLowerCase()) &&
   `You lack the permission ${operation} on group ${group.name}.`;
 
-/** Returns false if several partitions have stopped, and nothing points to one of their records. */
+/**
+ * Returns whether one record is the likely reason why a group is stuck: the group fetches the same
+ * records again and again, or only one partition has stopped.
+ */
 const suspectsRecord = (/** @type {Api.Diagnosis} */ diagnosis) =>
   diagnosis.verdict === "stuck" &&
   (diagnosis.cause === "refetching" || diagnosis.stuck_partitions === 1);
@@ -107,9 +110,10 @@ function adviceFor(/** @type {Details} */ details) {
     case "falling_behind":
       return scalingAdvice(details);
     case "behind":
-      return hasKafkaCoordinator(details) && UNSAMPLED;
+      return hasKafkaCoordinator(details) ? UNSAMPLED : undefined;
     case "rebalancing":
-      return diagnosis.rebalances && ADVICE.rebalancing;
+      // `rebalances` is null for a single rebalance, which needs no advice.
+      return diagnosis.rebalances ? ADVICE.rebalancing : undefined;
     default:
       return ADVICE[diagnosis.verdict];
   }
@@ -197,21 +201,26 @@ function retentionTone(/** @type {Api.GroupSummary} */ group) {
  */
 function untilRetention(/** @type {Details} */ { group, partitions }) {
   const { deleted, expires_in_ms: expiresInMs, lag } = group;
-  if (Number(deleted) > 0)
+
+  // Retention has already reached the unread records.
+  if (Number(deleted) > 0) {
     return { value: "Passed", detail: `${plural(deleted ?? 0, "unread record")} deleted` };
+  }
   if (expiresInMs === "0") return { value: "Now", detail: "Unread records may be deleted" };
 
+  // A limit will reach them later. A size limit can do so before the time limit.
   const time = expiresInMs && html`<${Duration} value=${expiresInMs} />`;
   if (group.has_size_limit) {
     const value = time ? html`≤ ${time}` : "By size";
     return { value, detail: "A size limit also deletes records" };
   }
   if (time) return { value: time, detail: "Then unread records are lost" };
-  if (lag === "0") return { value: html`<${Absent} />`, detail: "No unread records" };
 
-  const unknown = partitions.find(hasUnknownExpiry);
-  if (unknown || lag === null) {
-    const reason = unknown?.expiry_error ?? unknown?.time_lag_error;
+  // No time is known: nothing is unread, a lookup has failed, or there is no limit.
+  if (lag === "0") return { value: html`<${Absent} />`, detail: "No unread records" };
+  const unknownPartition = partitions.find(hasUnknownExpiry);
+  if (unknownPartition || lag === null) {
+    const reason = unknownPartition?.expiry_error ?? unknownPartition?.time_lag_error;
     return { value: html`<${Unknown} reason=${reason} />` };
   }
   return { value: "Unlimited", detail: "The topics have no time limit" };
@@ -257,6 +266,7 @@ function trendDetail(/** @type {Details} */ { group }) {
 
 /** @param {NonNullable<Details["dead_letters"]>} props */
 function DeadLetters({ topic, records }) {
+  // The topic is null if it is unknown, and empty if the group has no dead-letter queue.
   const link = topic && html`<a href=${href(["topics", topic])}>${topic}</a>`;
   const detail = topic === "" ? "No dead-letter queue" : link;
   return html`<${Stat} label="Dead letters" detail=${detail}>

@@ -30,11 +30,15 @@ import { Connection } from "./overview/connection.js";
 import { connectorFindings, groupFindings, refusalFindings } from "./overview/findings.js";
 
 /**
+ * The fields in which a response says what it does not cover.
+ * @typedef {Partial<Pick<Api.Reports, "omissions"> & Pick<Api.Health, "unchecked">>} Gaps
+ */
+
+/**
  * A request whose response is checked for problems.
  * @typedef {object} Source
  * @property {string} subject What it checks, in lower case.
- * @property {Resource<Partial<Pick<Api.Reports, "omissions"> & Pick<Api.Health, "unchecked">>>}
- *   resource
+ * @property {Resource<Gaps>} resource
  * @property {Problem[]} problems
  */
 
@@ -180,7 +184,7 @@ function listLength(/** @type {Resource<Api.Output<"groups" | "connectors">>} */
  * @param {Resource<Api.Health>} props.health
  * @param {Resource<Api.Reports>} props.reports
  * @param {Resource<Api.Output<"groups">>} props.groups
- * @param {Resource<Api.ConnectorList> | false} props.connectors
+ * @param {Resource<Api.ConnectorList> | null} props.connectors Null without Kafka Connect.
  */
 function Figures({ health, reports, groups, connectors }) {
   const connectorsTile =
@@ -309,7 +313,18 @@ function Sections({ isEmpty, connection }) {
     ${connection}`;
 }
 
-export default function Overview() {
+function problemBadge(/** @type {Problem[]} */ problems) {
+  const tone = problems.some((problem) => problem.tone === "bad") ? "bad" : "warn";
+  return html`<${Badge} tone=${tone}>${plural(problems.length, "problem")}<//>`;
+}
+
+/** @param {{address: string}} props */
+const BootstrapServer = ({ address }) =>
+  html`<span class="soft">Bootstrap server</span><code>${address}</code>
+    <${CopyButton} text=${address} label="Copy the address" />`;
+
+/** Polls all sources of problems. Also returns the responses from which the figures come. */
+function useSources() {
   const hasConnect = useSession().features.connect.length > 0;
   const health = useHealth();
   const reports = useReports();
@@ -326,24 +341,22 @@ export default function Overview() {
   sources.push(source("refused clients", refusals, refusalFindings));
   sources.push(source("disks and certificates", reports, reportFindings));
 
-  const problems = sources.flatMap(({ problems }) => problems);
-  const tone = problems.some((problem) => problem.tone === "bad") ? "bad" : "warn";
+  return { sources, health, reports, groups, connectors: hasConnect ? connectors : null };
+}
 
-  const status =
-    problems.length > 0 && html`<${Badge} tone=${tone}>${plural(problems.length, "problem")}<//>`;
+export default function Overview() {
+  const { sources, health, reports, groups, connectors } = useSources();
+  const problems = sources.flatMap(({ problems }) => problems);
+  const status = problems.length > 0 && problemBadge(problems);
 
   const listeners = useListeners();
   const address = listeners[0]?.bootstrap_servers[0];
   const connection = address && html`<${Connection} listeners=${listeners} />`;
-  const bootstrapServer =
-    address &&
-    html`<span class="soft">Bootstrap server</span><code>${address}</code>
-      <${CopyButton} text=${address} label="Copy the address" />`;
+  const bootstrapServer = address && html`<${BootstrapServer} address=${address} />`;
 
   return html`
     <${PageHeader} title="Overview" status=${status}>${bootstrapServer}<//>
     <${Findings} sources=${sources} problems=${problems} health=${health.data} />
-    <${Figures} health=${health} reports=${reports} groups=${groups}
-      connectors=${hasConnect && connectors} />
+    <${Figures} health=${health} reports=${reports} groups=${groups} connectors=${connectors} />
     <${Sections} isEmpty=${health.data?.topics === 0} connection=${connection} />`;
 }

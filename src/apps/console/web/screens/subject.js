@@ -79,36 +79,52 @@ function Changes({ selected, compared }) {
     <${Diff} old=${formatted(older.schema)} text=${formatted(newer.schema)} label=${label} />`;
 }
 
-/** @param {Props} props */
-function Text({ subject, selected }) {
-  const { version, versions, schema } = selected;
-  const { compare = "" } = useRoute().query;
-  const other = useApi(compare ? "subject" : null, { subject, version: compare });
-
-  const otherVersions = versions.filter((candidate) => candidate !== version);
-  const others = [{ value: "", label: "Nothing" }, ...versionOptions(otherVersions)];
-  const show = (/** @type {FieldEvent} */ { currentTarget: { value } }) => {
+/**
+ * The menus for the version to show, and for the version to compare it with.
+ * @param {object} props
+ * @param {Api.SubjectDetails} props.selected
+ * @param {string} props.comparedVersion Empty without a comparison.
+ */
+function VersionMenus({ selected: { version, versions }, comparedVersion }) {
+  const selectVersion = (/** @type {FieldEvent} */ { currentTarget: { value } }) => {
     // A version is not compared with itself.
-    if (value === compare) setQuery({ version: value, compare: null });
+    if (value === comparedVersion) setQuery({ version: value, compare: null });
     else setQuery({ version: value });
   };
-  const compareField =
-    versions.length > 1 &&
-    html`<${Select} label="Compare with" options=${others} value=${compare}
-      onChange=${(event) => setQuery({ compare: event.currentTarget.value || null })} />`;
 
-  const text = formatted(schema);
+  const otherVersions = versions.filter((candidate) => candidate !== version);
+  const compareOptions = [{ value: "", label: "Nothing" }, ...versionOptions(otherVersions)];
+  const compareMenu = html`<${Select} label="Compare with" options=${compareOptions}
+    value=${comparedVersion}
+    onChange=${(event) => setQuery({ compare: event.currentTarget.value || null })} />`;
+
+  return html`
+    <${Select} label="Show" options=${versionOptions(versions)} value=${String(version)}
+      onChange=${selectVersion} />
+    ${versions.length > 1 && compareMenu}`;
+}
+
+/**
+ * The text of the selected version, or its differences from the version in the URL's `compare`.
+ * @param {Props} props
+ */
+function SchemaText({ subject, selected }) {
+  const comparedVersion = useRoute().query.compare ?? "";
+  const comparedResource = useApi(comparedVersion ? "subject" : null, {
+    subject,
+    version: comparedVersion,
+  });
+
+  const text = formatted(selected.schema);
   const diff = (/** @type {Api.SubjectDetails} */ compared) =>
     html`<${Changes} selected=${selected} compared=${compared} />`;
-  const content = compare
-    ? html`<${Loaded} resource=${other}>${diff}<//>`
+  const content = comparedVersion
+    ? html`<${Loaded} resource=${comparedResource}>${diff}<//>`
     : html`<${Code} text=${text} label="Schema" />`;
 
   return html`
     <div class="toolbar inline-fields section">
-      <${Select} label="Show" options=${versionOptions(versions)} value=${String(version)}
-        onChange=${show} />
-      ${compareField}
+      <${VersionMenus} selected=${selected} comparedVersion=${comparedVersion} />
       <${CopyButton} text=${text} label="Copy the schema" />
     </div>
     ${content}`;
@@ -138,6 +154,6 @@ export default function Subject({ subject }) {
     <//>
     <${Loaded} resource=${resource}>${(selected) => html`
       <${Figures} subject=${subject} selected=${selected} />
-      <${Text} subject=${subject} selected=${selected} />`}
+      <${SchemaText} subject=${subject} selected=${selected} />`}
     <//>`;
 }

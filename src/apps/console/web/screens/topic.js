@@ -65,16 +65,18 @@ function RetentionField({ value, onValue }) {
  * @param {Omit<TabProps, "partitions">} props
  */
 function RetentionFigure({ topic, denied }) {
+  // The text that the user has typed but not applied. Closing the dialog discards it.
   const [entered, setEntered] = useState(/** @type {string | undefined} */ (undefined));
-  const isOpen = useRoute().query.dialog === "retention";
+  const isDialogOpen = useRoute().query.dialog === "retention";
   useEffect(() => {
-    if (!isOpen) setEntered(undefined);
-  }, [isOpen]);
+    if (!isDialogOpen) setEntered(undefined);
+  }, [isDialogOpen]);
 
-  const reason = useSession().read_only_reason ?? denied("alter_configs");
-  const isEditable = hasRetention(topic) && !reason;
+  const denial = useSession().read_only_reason ?? denied("alter_configs");
+  const isEditable = hasRetention(topic) && !denial;
+  const isKnown = topic.retention_ms !== null;
   const value =
-    isEditable && topic.retention_ms !== null
+    isEditable && isKnown
       ? html`<${RetentionField} value=${entered ?? retentionText(topic)} onValue=${setEntered} />`
       : html`<${Retention} topic=${topic} />`;
 
@@ -85,7 +87,7 @@ function RetentionFigure({ topic, denied }) {
   return html`<${Figure} label="Retention" hint=${hint}>
     ${value}
     <${RetentionNote} topic=${topic} isEdited=${entered !== undefined} />
-    ${isEditable && isOpen && dialog}
+    ${isEditable && isDialogOpen && dialog}
   <//>`;
 }
 
@@ -118,6 +120,7 @@ const Figures = ({ topic, denied, remote }) => html`<dl class="topic-figures">
 </dl>`;
 
 /**
+ * The entries of the menu. `needs` is the operation that the user must be allowed on the topic.
  * @type {{id: string, icon: IconName, text: string, needs?: string,
  *   Form: (props: {topic: Api.TopicSummary}) => Children}[]}
  */
@@ -159,20 +162,32 @@ function useOutsideInput(element, onOutside) {
 }
 
 /**
- * The menu of changes. Their dialogs are outside of it, because it closes first.
+ * The menu of changes, and the dialog that the URL names. The dialog is outside of the menu,
+ * because the menu closes first.
  * @param {TabProps} props
  */
 function Actions({ topic, denied }) {
-  const [isOpen, setOpen] = useState(false);
-  const menu = useRef(/** @type {HTMLElement | null} */ (null));
   const { dialog } = useRoute().query;
   const { read_only_reason: readOnlyReason } = useSession();
-  useOutsideInput(menu, () => setOpen(false));
 
   const denialOf = (/** @type {{needs?: string}} */ { needs }) =>
     readOnlyReason ?? (needs && denied(needs));
-  const openAction = ACTIONS.find((action) => action.id === dialog && !denialOf(action));
-  const Form = openAction?.Form;
+  const chosenAction = ACTIONS.find((action) => action.id === dialog && !denialOf(action));
+  const Form = chosenAction?.Form;
+
+  return html`
+    <${ActionMenu} denialOf=${denialOf} />
+    ${Form && html`<${Form} topic=${topic} />`}`;
+}
+
+/**
+ * A button that opens the list of `ACTIONS`. Choosing one puts its id into the URL.
+ * @param {{denialOf: (action: {needs?: string}) => Denial}} props
+ */
+function ActionMenu({ denialOf }) {
+  const [isOpen, setOpen] = useState(false);
+  const menu = useRef(/** @type {HTMLElement | null} */ (null));
+  useOutsideInput(menu, () => setOpen(false));
 
   const closeMenu = () => {
     setOpen(false);
@@ -198,8 +213,7 @@ function Actions({ topic, denied }) {
     <div class="topic-menu" ref=${menu} onKeyDown=${closeOnEscape}>
       <${Button} icon="down" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>Actions<//>
       ${isOpen && html`<div>${entries}</div>`}
-    </div>
-    ${Form && html`<${Form} topic=${topic} />`}`;
+    </div>`;
 }
 
 /** @param {{topic: Api.TopicSummary}} props */

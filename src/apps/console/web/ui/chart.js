@@ -5,7 +5,7 @@
 
 import { compact, timeParts, zoneName } from "../lib/format.js";
 import { html, stylesheet, useEffect, useRef, useState } from "../lib/preact.js";
-import { theme, zone } from "../lib/store.js";
+import { createStore, theme, zone } from "../lib/store.js";
 import { Loading } from "./feedback.js";
 import { Unknown } from "./value.js";
 
@@ -27,6 +27,13 @@ import { Unknown } from "./value.js";
 const HEIGHT = 180;
 const CHARACTER_PX = 6.5;
 const RIGHT_PADDING_PX = 4;
+/** A shorter drag is a click, and selects no range. */
+const DRAG_MIN_PX = 4;
+/** The style sheet defines this many colours for series. */
+const SERIES_COLOURS = 6;
+/** With more series, the fills would hide each other. */
+const FILLED_SERIES_MAX = 2;
+const MINUTE_MS = 60_000;
 /**
  * Distances between the labels of the time axis. Those of uPlot lack 2 minutes, which leaves young
  * charts with one label.
@@ -38,7 +45,10 @@ const TIME_STEPS_MS = [10, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 
 const BYTE_STEPS = [0, 1, 2, 3, 4, 5].flatMap((unit) =>
   [1, 2, 5, 10, 20, 50, 128, 256, 512].map((n) => n * 1024 ** unit),
 );
+
 const darkScheme = matchMedia("(prefers-color-scheme: dark)");
+const isSystemDark = createStore(darkScheme.matches);
+darkScheme.addEventListener("change", () => isSystemDark.set(darkScheme.matches));
 
 /** @type {Promise<Window["uPlot"]> | undefined} */
 let library;
@@ -54,29 +64,44 @@ const loadLibrary = () =>
  */
 function colour(element, token, alpha = 1) {
   element.style.color = `var(--${token})`;
-  return getComputedStyle(element).color.replace(")", `, ${alpha})`);
+  const rgb = getComputedStyle(element).color;
+  // "rgb(1, 2, 3)" becomes "rgb(1, 2, 3, 0.5)".
+  return rgb.replace(")", `, ${alpha})`);
 }
 
+const seriesToken = (/** @type {number} */ index) => `series-${index % SERIES_COLOURS}`;
+
 /**
+ * Shows the seconds only if the labels are less than a minute apart.
  * @param {number} timeMs
  * @param {number} stepMs
  */
 function timeLabel(timeMs, stepMs) {
-  const parts = timeParts(timeMs);
-  return parts?.clock.slice(0, stepMs < 6e4 ? 8 : 5) ?? "";
+  const pattern = stepMs < MINUTE_MS ? "hh:mm:ss" : "hh:mm";
+  return timeParts(timeMs)?.clock.slice(0, pattern.length) ?? "";
 }
 
 /**
- * Omits a label that the right edge of the chart would cut.
+ * Returns the labels of the time axis. It omits one that the right edge of the chart would cut.
  * @type {(plot: Plot, times: number[], axis: number, stepPx: number, stepMs: number) =>
  *   (string | null)[]}
  */
 const timeLabels = (plot, times, _axis, stepPx, stepMs) =>
   times.map((ms) => {
     const label = timeLabel(ms, stepMs);
-    const roomPx = ((Number(plot.scales.x.max) - ms) / stepMs) * stepPx + RIGHT_PADDING_PX;
-    return roomPx < (label.length * CHARACTER_PX) / 2 ? null : label;
+    const halfWidthPx = (label.length * CHARACTER_PX) / 2;
+
+    const stepsToEnd = (Number(plot.scales.x.max) - ms) / stepMs;
+    const distanceToEdgePx = stepsToEnd * stepPx + RIGHT_PADDING_PX;
+    return distanceToEdgePx < halfWidthPx ? null : label;
   });
+
+function valueAxisWidthPx(/** @type {string[]} */ labels) {
+  const marginPx = 12;
+  const charactersMin = 3;
+  const characters = Math.max(charactersMin, ...labels.map((label) => label.length));
+  return marginPx + CHARACTER_PX * characters;
+}
 
 /**
  * Returns the fill below a line, which fades towards the time axis.
@@ -126,6 +151,72 @@ function isolatedPoints(plot, seriesIndex) {
 }
 
 /**
+ * @param {HTMLElement} element
+ * @param {{current: Drawn}} latest
+ * @returns {PlotOptions["axes"]}
+ */
+function axisOptions(element, latest) {
+  const font = `11px ${getComputedStyle(element).fontFamily}`;
+  const style = { font, stroke: colour(element, "faint"), ticks: { show: false } };
+
+  // Only the format tells whether the values are bytes.
+  const showsBytes = latest.current.format(1024).includes("KiB");
+  const valueLabels = (/** @type {Plot} */ _, /** @type {number[]} */ values) =>
+    values.map((value) => latest.current.format(value));
+
+  // In uPlot, `size` is the thickness of an axis, `gap` its distance from its labels, and `space`
+  // the least distance between two labels, all in pixels. `incrs` lists the permitted steps.
+  return [
+    {
+      ...style,
+      size: 26,
+      gap: 9,
+      space: 64,
+      incrs: TIME_STEPS_MS,
+      grid: { show: false },
+      values: timeLabels,
+    },
+    {
+      ...style,
+      space: 34,
+      ...(showsBytes && { incrs: BYTE_STEPS }),
+      size: (_, labels) => valueAxisWidthPx(labels ?? []),
+      grid: { stroke: colour(element, "line"), width: 1 },
+      values: valueLabels,
+    },
+  ];
+}
+
+/**
+ * @param {HTMLElement} element
+ * @param {number} index
+ * @param {number} seriesCount
+ */
+function lineOptions(element, index, seriesCount) {
+  const token = seriesToken(index);
+  return {
+    stroke: colour(element, token),
+    fill: seriesCount <= FILLED_SERIES_MAX ? fade(element, token) : undefined,
+    width: 1.75,
+    points: { show: false, size: 5, fill: colour(element, token), filter: isolatedPoints },
+  };
+}
+
+/**
+ * Reports the range that the user has dragged over, and removes its highlight.
+ * @param {Plot} plot
+ * @param {Drawn["onRange"]} onRange
+ */
+function finishDrag(plot, onRange) {
+  const { left, width, top, height } = plot.select;
+  const timeAt = (/** @type {number} */ x) => String(Math.round(plot.posToVal(x, "x")));
+  if (width > DRAG_MIN_PX) onRange?.(timeAt(left), timeAt(left + width));
+
+  // With `false`, uPlot does not report this change as another selection.
+  plot.setSelect({ left: 0, width: 0, top, height }, false);
+}
+
+/**
  * `latest.current` holds the current props, so that new data does not need a new plot.
  * @param {Window["uPlot"]} uPlot
  * @param {HTMLElement} element
@@ -134,19 +225,10 @@ function isolatedPoints(plot, seriesIndex) {
  * @returns {PlotOptions}
  */
 function plotOptions(uPlot, element, latest, onCursor) {
-  const font = `11px ${getComputedStyle(element).fontFamily}`;
-  const axis = { font, stroke: colour(element, "faint"), ticks: { show: false } };
-  const markColour = colour(element, "warn");
   const { series } = latest.current;
-
-  const select = (/** @type {Plot} */ plot) => {
-    const { left, width, top, height } = plot.select;
-    const at = (/** @type {number} */ x) => String(Math.round(plot.posToVal(x, "x")));
-    if (width > 4) latest.current.onRange?.(at(left), at(left + width));
-    plot.setSelect({ left: 0, width: 0, top, height }, false);
-  };
-  const valueLabels = (/** @type {Plot} */ _, /** @type {number[]} */ values) =>
-    values.map((value) => latest.current.format(value));
+  const axes = axisOptions(element, latest);
+  const markColour = colour(element, "warn");
+  const lines = series.map((_, index) => lineOptions(element, index, series.length));
 
   return {
     width: element.clientWidth,
@@ -157,45 +239,15 @@ function plotOptions(uPlot, element, latest, onCursor) {
     tzDate: (ms) => (zone.get() === "utc" ? uPlot.tzDate(new Date(ms), "Etc/UTC") : new Date(ms)),
     cursor: { y: false, drag: { x: Boolean(latest.current.onRange), setScale: false } },
     scales: {
+      // The range includes zero, is not empty if all values are zero, and has a margin of 10%.
       y: { range: (_, min, max) => uPlot.rangeNum(Math.min(0, min ?? 0), max || 1, 0.1, true) },
     },
-    axes: [
-      {
-        ...axis,
-        size: 26,
-        gap: 9,
-        space: 64,
-        incrs: TIME_STEPS_MS,
-        grid: { show: false },
-        values: timeLabels,
-      },
-      {
-        ...axis,
-        space: 34,
-        ...(latest.current.format(1024).includes("KiB") && { incrs: BYTE_STEPS }),
-        size: (_, labels) =>
-          12 + CHARACTER_PX * Math.max(3, ...(labels ?? []).map((label) => label.length)),
-        grid: { stroke: colour(element, "line"), width: 1 },
-        values: valueLabels,
-      },
-    ],
-    series: [
-      {},
-      ...series.map((_, index) => ({
-        stroke: colour(element, `series-${index % 6}`),
-        fill: series.length <= 2 ? fade(element, `series-${index}`) : undefined,
-        width: 1.75,
-        points: {
-          show: false,
-          size: 5,
-          fill: colour(element, `series-${index % 6}`),
-          filter: isolatedPoints,
-        },
-      })),
-    ],
+    axes,
+    // The first series of a plot holds the times, and needs no options.
+    series: [{}, ...lines],
     hooks: {
       setCursor: [(plot) => onCursor(plot.cursor.idx ?? null)],
-      setSelect: [select],
+      setSelect: [(plot) => finishDrag(plot, latest.current.onRange)],
       draw: [(plot) => drawMarks(plot, latest.current.marks, markColour)],
     },
   };
@@ -209,13 +261,13 @@ function plotOptions(uPlot, element, latest, onCursor) {
 function usePlot(element, drawn) {
   const [plot, setPlot] = useState(/** @type {Plot | null} */ (null));
   const [cursor, setCursor] = useState(/** @type {number | null} */ (null));
-  const [isDark, setDark] = useState(darkScheme.matches);
   const [hasFailed, setFailed] = useState(false);
 
   const latest = useRef(drawn);
   latest.current = drawn;
 
   const { timesMs, series } = drawn;
+  const isDark = isSystemDark.use();
   const themeName = theme.use();
   const zoneChoice = zone.use();
 
@@ -228,9 +280,6 @@ function usePlot(element, drawn) {
     const resize = new ResizeObserver(() =>
       created?.setSize({ width: target.clientWidth, height: HEIGHT }),
     );
-    darkScheme.addEventListener("change", () => setDark(darkScheme.matches), {
-      signal: abort.signal,
-    });
 
     const create = (/** @type {Window["uPlot"]} */ uPlot) => {
       if (abort.signal.aborted) return;
@@ -249,7 +298,7 @@ function usePlot(element, drawn) {
   }, [series.length, themeName, zoneChoice, isDark]);
 
   useEffect(() => {
-    // The first series of a plot holds the times.
+    // A plot for another number of series is about to be replaced. It has one more for the times.
     if (plot?.series.length !== series.length + 1) return;
     plot.setData([timesMs.map(Number), ...series.map(({ values }) => values)]);
   }, [plot, timesMs, series]);
@@ -275,7 +324,7 @@ function Placeholder({ hasFailed, hasSamples, isLoading }) {
 /** @param {{readings: {label: string, text: string | null}[], marks: Drawn["marks"]}} props */
 function Legend({ readings, marks }) {
   const seriesItems = readings.map(({ label, text }, index) => {
-    const style = { color: `var(--series-${index % 6})` };
+    const style = { color: `var(--${seriesToken(index)})` };
     const value = text ?? html`<${Unknown} />`;
     return html`<li><i style=${style} />${label}<b>${value}</b></li>`;
   });

@@ -101,6 +101,7 @@ const components = new WeakMap();
  *   `load` must be the same function each time.
  */
 export function Lazy({ load, props }) {
+  // This state only causes a render once `components` has the loaded component.
   const [, setModule] = useState({});
   const [loadError, setLoadError] = useState(null);
   const [renderError] = useErrorBoundary((error) => console.error(error));

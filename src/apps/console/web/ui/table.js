@@ -39,7 +39,7 @@ const FILTER_DELAY_MS = 200;
 export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
   const url = useRoute().query;
   const offset = url[`${prefix}offset`] ?? "";
-  // The route `users` has only the parameters that all lists share.
+  // The type check uses the route `users`, because it has only the parameters that all lists share.
   const query = /** @satisfies {Api.Parameters<"users">} */ ({
     filter: url[`${prefix}filter`] || undefined,
     sort: url[`${prefix}sort`] ?? sort,
@@ -107,10 +107,10 @@ export function Filter({ list, label }) {
   useEffect(() => () => clearTimeout(timer.current), []);
 
   // If the filter in the URL changes to something else than the draft, the field follows the URL.
-  useLayoutEffect(
-    () => setDraft((draft) => (draft?.trim() === (list.query.filter ?? "") ? draft : null)),
-    [list.query.filter],
-  );
+  useLayoutEffect(() => {
+    const filter = list.query.filter ?? "";
+    setDraft((typed) => (typed?.trim() === filter ? typed : null));
+  }, [list.query.filter]);
 
   const input = (/** @type {FieldEvent} */ { currentTarget: { value } }) => {
     setDraft(value);

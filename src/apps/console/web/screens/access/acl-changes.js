@@ -193,51 +193,68 @@ const ROLES = [
 ];
 
 /**
+ * Returns what the user can allow after a refusal: the operation alone, or a role that includes it.
+ * @param {Api.Operation} operation
+ * @param {Api.ResourceType} type
+ */
+function allowOptions(operation, type) {
+  const roles = ROLES.filter(
+    (role) => role.operations.includes(operation) && role.types.includes(type),
+  );
+  return [{ value: operation, label: `Only ${operationName(operation)}` }, ...roles];
+}
+
+/**
+ * Asks for the resources that a client needs besides the refused one: the group of a consumer, or
+ * the topics of an idempotent producer.
+ * @param {{question: import("./parts.js").Question, operationOrRole: string}} props
+ */
+function RelatedResourceField({ question, operationOrRole }) {
+  if (operationOrRole === "consume" && question.resource_type === "topic") {
+    return html`<${Field} label="Group" name="group"
+      hint="Empty for a consumer without a group." />`;
+  }
+  if (question.operation === "idempotent_write") {
+    return html`<${Topics} required=${false}
+      hint="The producer was refused before it named a topic. It also needs Write on its topics."
+    />`;
+  }
+  return null;
+}
+
+/**
  * Explains a denial, and allows the operation.
  * @param {{question: import("./parts.js").Question}} props
  */
 export function Allow({ question }) {
   const { principal, operation, resource_type: type, resource: name = "", host } = question;
-  const [scope, setScope] = useState(/** @type {string} */ (operation));
+  const [operationOrRole, setOperationOrRole] = useState(/** @type {string} */ (operation));
   const { data: answer } = useApi("acls/check", { ...question, host: host || null });
 
-  const roles = ROLES.filter(
-    (role) => role.operations.includes(operation) && role.types.includes(type),
-  );
-  const scopes = [{ value: operation, label: `Only ${operationName(operation)}` }, ...roles];
-
   /** @type {(fields: Fields) => Api.Change<"create-acls">} */
-  const change = ({ group, topics = "", from }) => ({
+  const change = ({ group, topics = "", from: onlyHost }) => ({
     principal,
     permission: "allow",
-    host: from ?? "*",
+    host: onlyHost ?? "*",
     grants: [
-      { resource: { resource_type: type, name, pattern_type: "literal" }, operations: [scope] },
+      {
+        resource: { resource_type: type, name, pattern_type: "literal" },
+        operations: [operationOrRole],
+      },
       ...optionalGrant("group", group, "consume"),
       ...topicGrants(topics, "produce"),
     ],
   });
 
-  const scopeField =
-    scopes.length > 1 &&
-    html`<${Select} label="Allow" options=${scopes} value=${scope}
-      onInput=${(event) => setScope(event.currentTarget.value)} />`;
-  const groupField =
-    scope === "consume" &&
-    type === "topic" &&
-    html`<${Field} label="Group" name="group" hint="Empty for a consumer without a group." />`;
-  const topicsField =
-    operation === "idempotent_write" &&
-    html`<${Topics} required=${false}
-      hint="The producer was refused before it named a topic. It also needs Write on its topics."
-    />`;
+  const options = allowOptions(operation, type);
+  const choiceField = html`<${Select} label="Allow" options=${options} value=${operationOrRole}
+    onInput=${(event) => setOperationOrRole(event.currentTarget.value)} />`;
 
   return html`<${ChangeDialog} name="create-acls" title="Allow a denied operation" submit="Allow"
     change=${change} done="Created ACLs for ${userName(principal)}.">
     ${answer && html`<${Explanation} question=${question} answer=${answer} />`}
-    ${scopeField}
-    ${groupField}
-    ${topicsField}
+    ${options.length > 1 && choiceField}
+    <${RelatedResourceField} question=${question} operationOrRole=${operationOrRole} />
     ${host && html`<${Checkbox} name="from" value=${host} label="Only from ${host}" />`}
   <//>`;
 }

@@ -127,24 +127,24 @@ function Selection({ principal, resource_type: type, resource }) {
   <//>`;
 }
 
-/** @param {{access: Api.AccessSummary}} props */
-export default function Acls({ access }) {
-  const list = useList({ sort: "principal" });
-  const { dialog, principal, operation, resource_type, resource, host } = useRoute().query;
+/** Returns the principal and the resource to which the URL restricts the list. */
+function readSelection(/** @type {Fields} */ { principal, resource_type, resource }) {
   const hasResourceName = resource && resource_type !== "cluster";
-  const selection = {
+  return {
     principal: principal || null,
     resource_type: resource_type || null,
     resource: hasResourceName ? resource : null,
   };
-  const isSelection = Boolean(principal || resource_type);
+}
 
-  const acls = useApi(
-    access.has_authorizer ? "acls" : null,
-    { ...list.query, ...selection },
-    { everyMs: 10_000 },
-  );
-  if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
+/**
+ * The dialog that the link "Allow" of a refusal opens, with the denied operation in the URL.
+ * @param {{query: Fields}} props
+ */
+function AllowFromUrl({ query }) {
+  const { dialog, principal, operation, resource_type, resource, host } = query;
+  const isComplete = principal && operation && resource_type;
+  if (dialog !== "allow" || !isComplete) return null;
 
   const question = /** @type {import("./parts.js").Question} */ ({
     principal,
@@ -153,8 +153,23 @@ export default function Acls({ access }) {
     resource,
     host,
   });
-  // The link "Allow" of a refusal opens this dialog, with the denied operation in the URL.
-  const isAllowOpen = dialog === "allow" && principal && operation && resource_type;
+  return html`<${Allow} question=${question} />`;
+}
+
+/** @param {{access: Api.AccessSummary}} props */
+export default function Acls({ access }) {
+  const list = useList({ sort: "principal" });
+  const { query } = useRoute();
+  const selection = readSelection(query);
+  const isSelection = Boolean(selection.principal || selection.resource_type);
+
+  const acls = useApi(
+    access.has_authorizer ? "acls" : null,
+    { ...list.query, ...selection },
+    { everyMs: 10_000 },
+  );
+  if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
+
   const empty = html`<${NoAcls} access=${access} isSelection=${isSelection} />`;
 
   return html`
@@ -162,10 +177,10 @@ export default function Acls({ access }) {
       <${Filter} list=${list} label="Filter ACLs" />
       <${Action} id="create" kind="primary" icon="plus" text="Create ACLs"
         denied=${denied(access, "alter")}>
-        <${CreateAcls} access=${access} principal=${principal} />
+        <${CreateAcls} access=${access} principal=${query.principal} />
       <//>
     </div>
-    ${isAllowOpen && html`<${Allow} question=${question} />`}
+    <${AllowFromUrl} query=${query} />
     ${isSelection && html`<${Selection} ...${selection} />`}
     <${Loaded} resource=${acls}>${(page) => html`
       <${RuleTable} access=${access} list=${list} page=${page} isLoading=${acls.isLoading}

@@ -18,21 +18,31 @@ const INPUT_DELAY_MS = 200;
  * Reads the form's values from the URL, and replaces invalid ones with defaults.
  * @param {Record<string, string>} query
  * @param {Api.AccessSummary} access
- * @param {string} [topic]
+ * @param {string} [topic] Replaces the resource in the URL.
  */
 function readInput(query, access, topic) {
-  const isTypeChosen = !topic && Object.hasOwn(access.resource_types, query.resource_type);
-  const type = isTypeChosen ? query.resource_type : "topic";
+  const { type, name } = topic ? { type: "topic", name: topic } : readResource(query, access);
   const operations = operationsOf(access, type);
-  const resource = type === "cluster" ? "kafka-cluster" : (query.resource ?? "");
 
   return {
     principal: query.principal?.trim() ?? "",
     operation: operations.includes(query.operation) ? query.operation : operations[0],
     resource_type: type,
-    resource: topic ?? resource,
+    resource: name,
     host: query.host?.trim() || undefined,
   };
+}
+
+/**
+ * Reads the resource from the URL. The cluster always has the same name in ACLs.
+ * @param {Record<string, string>} query
+ * @param {Api.AccessSummary} access
+ */
+function readResource(query, access) {
+  const isKnownType = Object.hasOwn(access.resource_types, query.resource_type);
+  const type = isKnownType ? query.resource_type : "topic";
+  if (type === "cluster") return { type, name: "kafka-cluster" };
+  return { type, name: query.resource ?? "" };
 }
 
 /** @type {(access: Api.AccessSummary, type: string) => string[]} */
@@ -70,50 +80,66 @@ function Answer({ access, question, answer }) {
 }
 
 /**
- * @param {{access: Api.AccessSummary, topic?: string}} props With a topic, the resource is fixed.
+ * Returns the props of a field that shows `value`, and writes to the URL parameter `name`.
+ * @param {string} name
+ * @param {string | undefined} value
  */
-export function CheckForm({ access, topic }) {
-  const { query } = useRoute();
-  const input = readInput(query, access, topic);
+const urlField = (name, value) => ({
+  value: value ?? "",
+  onInput: (/** @type {FieldEvent} */ event) =>
+    setQuery({ [name]: event.currentTarget.value || null }),
+});
+
+/**
+ * The menus show the valid values of `input`. The text fields show the URL's text, which is not
+ * trimmed, so that the user can type spaces.
+ * @param {object} props
+ * @param {Api.AccessSummary} props.access
+ * @param {Fields} props.query
+ * @param {ReturnType<typeof readInput>} props.input
+ * @param {boolean} props.needsResource
+ */
+function QuestionFields({ access, query, input, needsResource }) {
   const type = input.resource_type;
-
-  // `input` is a new object in each render, so its JSON text is debounced instead.
-  /** @type {import("./parts.js").Question} */
-  const question = JSON.parse(useDebounced(JSON.stringify(input), INPUT_DELAY_MS));
-  const isComplete = question.principal && question.resource;
-  const { data, error, isLoading } = useApi(isComplete ? "acls/check" : null, question);
-  // An answer must never appear beside the words of another question.
-  const answer = isComplete && !isLoading ? data : undefined;
-
-  /** Returns the props that keep a field's value in the URL parameter `name`. */
-  const bind = (/** @type {string} */ name, value = query[name] ?? "") => ({
-    value,
-    onInput: (/** @type {FieldEvent} */ event) =>
-      setQuery({ [name]: event.currentTarget.value || null }),
-  });
-  const typeField =
-    !topic &&
-    html`<${Select} label="Resource type" options=${typeOptions(access)}
-      ...${bind("resource_type", type)} />`;
-  const nameField =
-    !topic &&
-    type !== "cluster" &&
-    html`<${Field} label="Name" placeholder="orders" ...${bind("resource")} />`;
-
   const operationOptions = operationsOf(access, type).map((value) => ({
     value,
     label: operationName(value),
   }));
 
+  const typeField = html`<${Select} label="Resource type" options=${typeOptions(access)}
+    ...${urlField("resource_type", type)} />`;
+  const nameField = html`<${Field} label="Name" placeholder="orders"
+    ...${urlField("resource", query.resource)} />`;
+
+  return html`<div class="fields inline">
+    <${Field} label="User" placeholder="alice" ...${urlField("principal", query.principal)} />
+    <${Select} label="Operation" ...${urlField("operation", input.operation)}
+      options=${operationOptions} />
+    ${needsResource && typeField}
+    ${needsResource && type !== "cluster" && nameField}
+    <${Field} label="From address" placeholder="Optional" ...${urlField("host", query.host)} />
+  </div>`;
+}
+
+/**
+ * @param {{access: Api.AccessSummary, topic?: string}} props With a topic, the resource is fixed.
+ */
+export function CheckForm({ access, topic }) {
+  const { query } = useRoute();
+  const input = readInput(query, access, topic);
+
+  // The question is the input once the user has stopped typing. `input` is a new object in each
+  // render, so its JSON text is debounced instead.
+  /** @type {import("./parts.js").Question} */
+  const question = JSON.parse(useDebounced(JSON.stringify(input), INPUT_DELAY_MS));
+  const isComplete = question.principal && question.resource;
+
+  const { data, error, isLoading } = useApi(isComplete ? "acls/check" : null, question);
+  // An answer must never appear beside the words of another question.
+  const answer = isComplete && !isLoading ? data : undefined;
+
   return html`<div class="card stack">
-    <div class="fields inline">
-      <${Field} label="User" placeholder="alice" ...${bind("principal")} />
-      <${Select} label="Operation" ...${bind("operation", input.operation)}
-        options=${operationOptions} />
-      ${typeField}
-      ${nameField}
-      <${Field} label="From address" placeholder="Optional" ...${bind("host")} />
-    </div>
+    <${QuestionFields} access=${access} query=${query} input=${input} needsResource=${!topic} />
     ${!isComplete && html`<${Prompt} needsResource=${!topic} />`}
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}
     ${answer && html`<${Answer} access=${access} question=${question} answer=${answer} />`}

@@ -28,6 +28,7 @@ const KINDS = {
   ip: { label: "IP address", one: "address", many: "addresses" },
 };
 
+/** The combinations of kinds that an entity can have. Each value lists keys of `KINDS`. */
 const SCOPES = [
   { value: "user", label: "A user" },
   { value: "client_id", label: "A client id" },
@@ -89,7 +90,10 @@ function offeredLimits(/** @type {string} */ scope) {
  */
 function parseLimit(name, text) {
   if (!text.trim()) return null;
-  const value = Number(name.endsWith("_byte_rate") ? parseSetting(".bytes", text) : text);
+
+  // A byte rate accepts the same units as a setting whose name ends with `.bytes`.
+  const isByteRate = name.endsWith("_byte_rate");
+  const value = Number(isByteRate ? parseSetting(".bytes", text) : text);
   if (!Number.isFinite(value)) throw new Error(`${LIMITS[name].label}: “${text}” is not a number.`);
   return value;
 }
@@ -125,15 +129,40 @@ function changedLimits(offered, edits, current) {
   return limits;
 }
 
-/** @param {{initial: Entity, isFixed?: boolean}} props */
+const kindsOf = (/** @type {string} */ scope) => scope.split(",");
+
+/** Returns the value of `SCOPES` for an entity. An empty entity starts as a user. */
+const scopeOf = (/** @type {Entity} */ entity) => Object.keys(entity).join(",") || "user";
+
+/**
+ * The fields that choose an entity: its scope, and a name for each kind in that scope.
+ * @param {object} props
+ * @param {string} props.scope
+ * @param {Entity} props.names
+ * @param {(scope: string) => void} props.onScope
+ * @param {(names: Entity) => void} props.onNames
+ */
+function EntityFields({ scope, names, onScope, onNames }) {
+  const nameField = (/** @type {string} */ kind) =>
+    html`<${Field} key=${kind} label=${KINDS[kind].label} value=${names[kind] ?? ""}
+      placeholder="All other ${KINDS[kind].many}"
+      onInput=${(event) => onNames({ ...names, [kind]: event.currentTarget.value })} />`;
+
+  return html`
+    <${Select} label="Applies to" options=${SCOPES} value=${scope}
+      onInput=${(event) => onScope(event.currentTarget.value)} />
+    <div class="pair">${kindsOf(scope).map(nameField)}</div>`;
+}
+
+/** @param {{initial: Entity, isFixed?: boolean}} props `isFixed` locks the entity. */
 function SetQuota({ initial, isFixed }) {
-  const [scope, setScope] = useState(Object.keys(initial).join() || "user");
+  const [scope, setScope] = useState(scopeOf(initial));
   const [names, setNames] = useState(initial);
   // A field shows the current limit until the user edits it.
   const [edits, setEdits] = useState(/** @type {Record<string, string>} */ ({}));
 
-  const kinds = scope.split(",");
-  const entity = Object.fromEntries(kinds.map((kind) => [kind, names[kind] || null]));
+  // An empty name stands for the default entity.
+  const entity = Object.fromEntries(kindsOf(scope).map((kind) => [kind, names[kind] || null]));
   const current = useCurrentLimits(entity);
   const offered = offeredLimits(scope);
 
@@ -143,20 +172,12 @@ function SetQuota({ initial, isFixed }) {
     return { entity, limits };
   };
 
-  const nameField = (/** @type {string} */ kind) =>
-    html`<${Field} key=${kind} label=${KINDS[kind].label} value=${names[kind] ?? ""}
-      placeholder="All other ${KINDS[kind].many}"
-      onInput=${(event) => setNames({ ...names, [kind]: event.currentTarget.value })} />`;
   const limitField = (/** @type {string} */ name) =>
     html`<${Field} key=${name} label=${LIMITS[name].label} hint=${LIMITS[name].hint}
       placeholder="Not set" value=${edits[name] ?? current[name] ?? ""}
       onInput=${(event) => setEdits({ ...edits, [name]: event.currentTarget.value })} />`;
-  const entityFields =
-    !isFixed &&
-    html`
-      <${Select} label="Applies to" options=${SCOPES} value=${scope}
-        onInput=${(event) => setScope(event.currentTarget.value)} />
-      <div class="pair">${kinds.map(nameField)}</div>`;
+  const entityFields = html`<${EntityFields} scope=${scope} names=${names} onScope=${setScope}
+    onNames=${setNames} />`;
 
   const title = isFixed ? `Quota of ${entityText(entity)}` : "Set a quota";
 
@@ -164,7 +185,7 @@ function SetQuota({ initial, isFixed }) {
     title=${title}
     submit="Apply" change=${change} done="Changed the quota of ${entityText(entity)}."
     onClose=${() => setQuery({ dialog: null, user: null, client_id: null })}>
-    ${entityFields}
+    ${!isFixed && entityFields}
     <div class="pair">${offered.map(limitField)}</div>
   <//>`;
 }

@@ -68,20 +68,22 @@ function parseBrokerIds(/** @type {string} */ text) {
   return [...new Set(ids.map(Number))];
 }
 
+/** Returns the request for the form of `BalanceNow`, or null while it lacks the brokers to fill. */
+function balanceRequest(/** @type {Fields} */ fields) {
+  if (fields.scope === "fill" && !fields.brokers) return null;
+
+  // The form has the field `brokers` only for the scope `fill`.
+  const scope = fields.brokers
+    ? { fill: parseBrokerIds(fields.brokers) }
+    : /** @type {"all" | "leaders"} */ (fields.scope);
+  return { scope, rate_bytes_per_s: rateOf(fields) };
+}
+
 export function BalanceNow() {
   const [scope, setScope] = useState("all");
 
-  const change = (/** @type {Fields} */ fields) => {
-    if (fields.scope === "fill" && !fields.brokers) return null;
-
-    const goal = fields.brokers
-      ? { fill: parseBrokerIds(fields.brokers) }
-      : /** @type {"all" | "leaders"} */ (fields.scope);
-    return { scope: goal, rate_bytes_per_s: rateOf(fields) };
-  };
-
   return html`<${ChangeDialog} name="balance" title="Balance the brokers" submit="Start"
-    done="Requested the moves." change=${change}>
+    done="Requested the moves." change=${balanceRequest}>
     <${Select} label="Goal" name="scope" options=${SCOPES}
       onInput=${(event) => setScope(event.currentTarget.value)} />
     ${scope === "fill" && html`<${BrokersField} />`}

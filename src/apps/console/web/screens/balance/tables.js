@@ -76,24 +76,30 @@ const figureColumn = (label, field, format, options) => ({
 });
 
 /**
- * Shows how far a broker is from its share of the load. The bar spans −100% to +100%, so the line
- * in its middle marks a broker that has exactly its share.
+ * Returns the position of a deviation on a bar, from 0 to 1. The bar spans −100% to +100%, so a
+ * broker that has exactly its share is in the middle.
+ */
+const barPosition = (/** @type {number} */ deviationPercent) => 0.5 + deviationPercent / 200;
+
+/**
+ * Shows how far a broker is from its share of the load, now and after the plan.
  * @param {Api.BrokerBalance} broker
  * @param {number} tolerance
  */
 function deviation(broker, tolerance) {
   if (broker.state !== "active") return NONE;
 
-  const { deviation_percent: value, deviation_of: figure } = broker.before;
-  const old = signed(value);
-  const next = signed(broker.after.deviation_percent);
+  const { deviation_percent: deviationPercent, deviation_of: figure } = broker.before;
   const figureName = figure === "clients" ? "client traffic" : figure;
-  const tone = Math.round(Math.abs(value)) > tolerance ? "warn" : undefined;
+  const exceedsTolerance = Math.round(Math.abs(deviationPercent)) > tolerance;
+  const tone = exceedsTolerance ? "warn" : undefined;
 
-  const afterPlan = old !== next && ` → ${next}`;
+  const currentText = signed(deviationPercent);
+  const plannedText = signed(broker.after.deviation_percent);
+  const afterPlan = currentText !== plannedText && ` → ${plannedText}`;
 
-  return html`<${Bar} ratio=${0.5 + value / 200} mark=${0.5} tone=${tone}>
-    <span class="deviation">${old} ${figureName}${afterPlan}</span>
+  return html`<${Bar} ratio=${barPosition(deviationPercent)} mark=${barPosition(0)} tone=${tone}>
+    <span class="deviation">${currentText} ${figureName}${afterPlan}</span>
   <//>`;
 }
 
@@ -150,6 +156,7 @@ function brokerColumns(/** @type {Api.Balance} */ { brokers, throttles, toleranc
     figureColumn("Size", "size_bytes", bytes, { isWide: true }),
     figureColumn("Writes", "written_bytes_per_s", perSecond, {
       isOptional: true,
+      // This column makes room for the throttles, unless the table is very wide.
       isExtra: isThrottled,
     }),
   );
@@ -200,9 +207,11 @@ function destination(/** @type {AnyMove} */ { from, to, dirs = [], cause }) {
   }
   if (cause === "leaders") return html`Leader ${brokerLinks([to[0]])}`;
 
-  // Only planned moves have a cause and `dirs`, so the directory of a running move is unknown.
+  // A running move that neither adds nor removes a broker changes the log directory. Only planned
+  // moves have a cause and `dirs`, so the path is unknown.
   const isRunning = !cause;
-  if (isRunning && from.length === to.length) return "Another log directory";
+  const keepsBrokers = from.length === to.length;
+  if (isRunning && keepsBrokers) return "Another log directory";
   return NONE;
 }
 

@@ -1,4 +1,10 @@
-/** All settings of a broker, with their meaning and source. */
+/**
+ * All settings of a broker, with their meaning and source.
+ *
+ * A dynamic value is stored at one of two levels: `broker` for one broker, or `cluster` for all.
+ * The `source` of a setting tells where its current value comes from. Its `scope` is the widest
+ * level at which it can be changed, or `none` if a change needs a restart.
+ */
 
 import { parseSetting, settingHint } from "../../lib/format.js";
 import { useApi } from "../../lib/hooks.js";
@@ -66,37 +72,57 @@ function ValueField({ setting, current, disabled }) {
     onFocus=${(event) => event.currentTarget.select()} />`;
 }
 
+/**
+ * Chooses whether a change applies to one broker or to all.
+ * @param {object} props
+ * @param {number} props.broker
+ * @param {boolean} props.hasOwnValue
+ * @param {string} props.level
+ * @param {(level: string) => void} props.onChange
+ */
+function LevelField({ broker, hasOwnValue, level, onChange }) {
+  const options = [
+    { value: "cluster", label: "All brokers" },
+    { value: "broker", label: `Only broker ${broker}` },
+  ];
+  const isOverridden = hasOwnValue && level === "cluster";
+
+  return html`<${Select} label="Applies to" options=${options} value=${level}
+    hint=${isOverridden && `Broker ${broker} keeps its own value.`}
+    onInput=${(event) => onChange(event.currentTarget.value)} />`;
+}
+
 /** @param {{broker: number, setting: Api.BrokerSetting}} props */
 function EditSetting({ broker, setting }) {
   const { name } = setting;
-  // If this broker has its own value, the dialog starts with that scope: a new value for all
+  const hasOwnValue = setting.source === "broker";
+  const permitsBothLevels = setting.scope === "cluster";
+
+  // If this broker has its own value, the dialog starts at that level: a new value for all
   // brokers would have no effect here, because the broker's own value takes precedence.
-  const [scope, setScope] = useState(setting.source === "broker" ? "broker" : setting.scope);
+  const [level, setLevel] = useState(
+    /** @type {string} */ (hasOwnValue ? "broker" : setting.scope),
+  );
+
+  // A reset is offered only at the level from which the current value comes.
   const [wantsReset, setReset] = useState(false);
-  const isSetInScope = setting.source === scope;
-  const isReset = wantsReset && isSetInScope;
+  const canReset = setting.source === level;
+  const isReset = wantsReset && canReset;
 
   // A sensitive value is unknown to the page, so an empty field leaves it unchanged.
   const current = setting.value ?? "";
   const change = (/** @type {Fields} */ { value }) => {
     const next = isReset ? null : parseSetting(name, value);
     if (next === current) return null;
-    return { broker: scope === "broker" ? broker : null, settings: { [name]: next } };
+    return { broker: level === "broker" ? broker : null, settings: { [name]: next } };
   };
 
-  const scopes = [
-    { value: "cluster", label: "All brokers" },
-    { value: "broker", label: `Only broker ${broker}` },
-  ];
-  const isOverridden = scope === "cluster" && setting.source === "broker";
-  const scopeField =
-    setting.scope === "cluster" &&
-    html`<${Select} label="Applies to" options=${scopes} value=${scope}
-      hint=${isOverridden && `Broker ${broker} keeps its own value.`}
-      onInput=${(event) => setScope(event.currentTarget.value)} />`;
-
+  const levelField =
+    permitsBothLevels &&
+    html`<${LevelField} broker=${broker} hasOwnValue=${hasOwnValue} level=${level}
+      onChange=${setLevel} />`;
   const resetField =
-    isSetInScope &&
+    canReset &&
     html`<${Checkbox} label="Reset this setting" checked=${isReset}
       onInput=${(event) => setReset(event.currentTarget.checked)} />`;
 
@@ -104,7 +130,7 @@ function EditSetting({ broker, setting }) {
     change=${change} done="Changed ${name}.">
     ${setting.doc && html`<p class="soft"><${Doc} text=${setting.doc} /></p>`}
     <${ValueField} setting=${setting} current=${current} disabled=${isReset} />
-    ${scopeField}
+    ${levelField}
     ${resetField}
   <//>`;
 }

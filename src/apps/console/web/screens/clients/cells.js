@@ -87,6 +87,10 @@ function ageText(/** @type {number} */ ageMs) {
   return `${duration(Math.floor(ageMs / unitMs) * unitMs)} ago`;
 }
 
+/** Returns a text for each error, with its count and its name. */
+const errorCounts = (/** @type {Record<string, number>} */ errors) =>
+  Object.entries(errors).map(([name, count]) => `${compact(count)} ${name}`);
+
 /** Describes errors that are given as a total or by name. */
 function errorTexts(/** @type {number | Record<string, number>} */ errors) {
   if (typeof errors !== "number") return errorCounts(errors);
@@ -104,6 +108,21 @@ function retryNote(/** @type {number | Record<string, number>} */ retries) {
   return html`<small title=${reason}>${compact(count)} ${noun}</small>`;
 }
 
+function errorBadges(/** @type {Api.ApplicationRow | Api.Writes | Api.Reads} */ row) {
+  const texts = errorTexts(row.errors);
+  const isRecent = Date.now() - Number(row.last_error_ms) < RECENT_MS;
+  if (isRecent) return texts.map((text) => html`<${Badge} tone="bad">${text}<//>`);
+  return texts.map((text) => html`<${Badge}>${text} earlier<//>`);
+}
+
+/** Returns one badge for each kind of hint. Its tooltip is the evidence of the last such hint. */
+function hintBadges(/** @type {Api.Hint[]} */ hints) {
+  const evidenceByKind = new Map(hints.map((hint) => [hint.kind, hint.evidence]));
+  return [...evidenceByKind].map(
+    ([kind, evidence]) => html`<${Badge} tone="warn" title=${evidence}>${HINTS[kind] ?? kind}<//>`,
+  );
+}
+
 /**
  * Badges for everything that is wrong with a client. Retries and earlier errors are grey.
  * @param {object} props
@@ -112,32 +131,20 @@ function retryNote(/** @type {number | Record<string, number>} */ retries) {
  * @param {Api.Hint[]} [props.hints]
  */
 export function Problems({ row, throttleMs = 0, hints = [] }) {
-  const isRecent = Date.now() - Number(row.last_error_ms) < RECENT_MS;
-  const evidenceByKind = new Map(hints.map((hint) => [hint.kind, hint.evidence]));
-
   const badges = [];
   if ("is_refused" in row && row.is_refused) badges.push(html`<${Badge} tone="bad">Refused<//>`);
-  for (const text of errorTexts(row.errors)) {
-    badges.push(
-      isRecent ? html`<${Badge} tone="bad">${text}<//>` : html`<${Badge}>${text} earlier<//>`,
-    );
-  }
+  badges.push(...errorBadges(row));
   if (throttleMs) {
     const title = `For ${duration(throttleMs)} in total`;
     badges.push(html`<${Badge} tone="warn" title=${title}>Throttled<//>`);
   }
-  for (const [kind, evidence] of evidenceByKind) {
-    badges.push(html`<${Badge} tone="warn" title=${evidence}>${HINTS[kind] ?? kind}<//>`);
-  }
+  badges.push(...hintBadges(hints));
 
   const summary = badges.length
     ? html`<span class="chips">${badges}</span>`
     : html`<${Status} tone="good">None<//>`;
   return html`${summary}${retryNote(row.retries)}`;
 }
-
-const errorCounts = (/** @type {Record<string, number>} */ errors) =>
-  Object.entries(errors).map(([name, count]) => `${compact(count)} ${name}`);
 
 /** @param {{hints: Api.Hint[], prefix?: string}} props */
 export function Hints({ hints, prefix = "" }) {
@@ -170,7 +177,7 @@ const writeRate = (/** @type {Api.Writes} */ writes) =>
     <small>${rate(writes.records_per_second)} records/s</small>`;
 
 /** The mean size of a batch, above its mean number of records. */
-function batches(/** @type {Api.Writes} */ { batches, records, bytes: size, duplicates }) {
+function meanBatch(/** @type {Api.Writes} */ { batches, records, bytes: size, duplicates }) {
   if (batches === 0) return html`<${None} />`;
   const repeated = duplicates ? `, ${integer(duplicates)} sent again` : "";
   return html`${bytes(Math.round(size / batches))}
@@ -189,7 +196,12 @@ export const WRITE_COLUMNS = [
     value: ({ writes }) => writes.bytes_per_second,
     cell: ({ writes }) => writeRate(writes),
   },
-  { label: "Mean batch", isNumeric: true, isOptional: true, cell: ({ writes }) => batches(writes) },
+  {
+    label: "Mean batch",
+    isNumeric: true,
+    isOptional: true,
+    cell: ({ writes }) => meanBatch(writes),
+  },
   { label: "Settings", cell: ({ writes }) => settings(writes) },
   {
     label: "Last write",

@@ -66,23 +66,25 @@ const Instance = ({ client_id, instance_id, pushed_ms, metrics }) =>
     <${Facts} items=${facts(metrics)} />
   </div>`;
 
+const UNSUPPORTED_CLIENT =
+  "This client sends no telemetry. It needs the Java client 3.7 or librdkafka 2.5, or newer.";
+
 /** Tells until when metrics are collected, or why there are none. Null if neither applies. */
 function collectionStatus(
   /** @type {Api.ApplicationWithHints} */ { telemetry, oldest_versions },
   /** @type {Api.Collection} */ { denied, until_ms },
 ) {
   const isSupported = "GetTelemetrySubscriptions" in oldest_versions;
-  const unsupported =
-    "This client sends no telemetry. It needs the Java client 3.7 or librdkafka 2.5, or newer.";
+  const hasMetrics = telemetry.length > 0;
 
-  if (until_ms === null) {
-    if (telemetry.length) return null;
-    if (denied !== null) return denied;
-    return isSupported ? "Not collected yet." : unsupported;
+  if (until_ms !== null) {
+    const whyNoMetrics = isSupported ? "The first metrics can take 5 minutes." : UNSUPPORTED_CLIENT;
+    return html`Collecting until <${Time} ms=${until_ms} />. ${!hasMetrics && whyNoMetrics}`;
   }
 
-  const waiting = isSupported ? "The first metrics can take 5 minutes." : unsupported;
-  return html`Collecting until <${Time} ms=${until_ms} />. ${telemetry.length === 0 && waiting}`;
+  if (hasMetrics) return null;
+  if (denied !== null) return denied;
+  return isSupported ? "Not collected yet." : UNSUPPORTED_CLIENT;
 }
 
 /** @param {Pick<Api.ApplicationDetails, "application" | "collection">} props */

@@ -47,7 +47,10 @@ const PARTITION_KINDS = {
   },
 };
 
-/** @type {Record<string, (id?: number) => [Problem["tone"], string]>} */
+/**
+ * Returns the tone and the title of each problem of a node.
+ * @type {Record<string, (id?: number) => [tone: Problem["tone"], title: string]>}
+ */
 const NODE_KINDS = {
   no_controller: () => ["bad", "The cluster has no active controller"],
   controller: (id) => [
@@ -82,7 +85,10 @@ function topicLinks(/** @type {Api.ProblemRow} */ { topics, more_topics: more })
   return links;
 }
 
-/** Describes one consequence of a node's problem, on a line of its own. */
+/**
+ * Describes one consequence of a broker's problem, on a line of its own. It concerns either
+ * partitions, or the controller that runs on the same node.
+ */
 function effect(/** @type {Api.ProblemRow} */ row) {
   if (row.kind in PARTITION_KINDS) return html`<br />${partitionsTitle(row)}: ${topicLinks(row)}.`;
   return html`<br />Its controller is down too.`;
@@ -106,7 +112,7 @@ function partitionFinding(/** @type {Api.ProblemRow} */ row) {
 /** @returns {Finding} */
 function nodeFinding(/** @type {Api.ProblemRow} */ { kind, nodes, message, effects }) {
   const [tone, title] = NODE_KINDS[kind](nodes[0]);
-  const isQuorum = kind.endsWith("controller");
+  const isQuorum = kind === "controller" || kind === "no_controller";
   const page = isQuorum ? href(["cluster", "quorum"]) : brokerHref(nodes[0]);
   return {
     tone,
@@ -171,7 +177,6 @@ const isAlike = (/** @type {Api.Directory} */ a, /** @type {Api.Directory} */ b)
 const brokerNames = (ids) => (ids.length === 1 ? `broker ${ids[0]}` : `brokers ${ids.join(", ")}`);
 
 /**
- * Describes a disk that is low on space.
  * @param {Api.Directory} disk
  * @param {number[]} nodes The brokers that have this disk or a similar one.
  * @param {number} otherPaths The number of similar disks.
@@ -189,29 +194,32 @@ function describeLowDisk(disk, nodes, otherPaths) {
   };
 }
 
+/** @typedef {{broker: number, disk: Api.Directory}} BrokerDisk */
+
 /**
  * Reports the disks that are low on space. Disks with the same size and usage are one problem.
  * @param {Api.BrokerReport[]} reports
  * @returns {Finding[]}
  */
 function diskFindings(reports) {
-  const entries = reports.flatMap(({ broker, disks }) =>
+  /** @type {BrokerDisk[]} */
+  const allDisks = reports.flatMap(({ broker, disks }) =>
     (disks ?? []).map((disk) => ({ broker, disk })),
   );
-  const reported = new Set();
 
   const findings = [];
-  for (const entry of entries) {
-    const { broker, disk } = entry;
+  let unreported = allDisks;
+  for (const candidate of allDisks) {
+    const { broker, disk } = candidate;
     const tone = diskTone(disk);
-    if (!tone || diskUsage(disk) === null || reported.has(entry)) continue;
+    if (!tone || diskUsage(disk) === null) continue;
+    if (!unreported.includes(candidate)) continue;
 
-    // `alike` includes `entry` itself.
-    const alike = entries.filter((other) => !reported.has(other) && isAlike(disk, other.disk));
-    for (const other of alike) reported.add(other);
+    const covered = unreported.filter((other) => isAlike(disk, other.disk));
+    unreported = unreported.filter((other) => !covered.includes(other));
 
-    const nodes = [...new Set(alike.map((other) => other.broker))];
-    const { title, cause } = describeLowDisk(disk, nodes, alike.length - 1);
+    const nodes = [...new Set(covered.map((other) => other.broker))];
+    const { title, cause } = describeLowDisk(disk, nodes, covered.length - 1);
     findings.push({ tone, title, cause, nodes, href: brokerHref(broker), area: "Broker" });
   }
   return findings;

@@ -7,22 +7,28 @@ import { Action } from "../../ui/dialog.js";
 import { IntegerField, TextArea } from "../../ui/form.js";
 
 /**
- * Icon, text of the button, title of the dialog, and start of the toast.
- * @satisfies {Record<string, [IconName, string, string, string]>}
+ * `text` labels the button, and `title` the dialog. In the toast, the connector's name follows
+ * `done`.
+ * @satisfies {Record<string, {icon: IconName, text: string, title: string, done: string}>}
  */
 const ACTIONS = {
-  pause: ["pause", "Pause", "Pause connector", "Pausing"],
-  resume: ["play", "Resume", "Resume connector", "Resuming"],
-  stop: ["stop", "Stop", "Stop connector", "Stopping"],
-  restart: ["reload", "Restart", "Restart connector", "Restarting"],
-  restart_failed: [
-    "reload",
-    "Restart failed tasks",
-    "Restart failed tasks",
-    "Restarting the failed tasks of",
-  ],
-  reset_offsets: ["trim", "Reset offsets", "Reset offsets", "Reset the offsets of"],
-  delete: ["trash", "Delete", "Delete connector", "Deleted"],
+  pause: { icon: "pause", text: "Pause", title: "Pause connector", done: "Pausing" },
+  resume: { icon: "play", text: "Resume", title: "Resume connector", done: "Resuming" },
+  stop: { icon: "stop", text: "Stop", title: "Stop connector", done: "Stopping" },
+  restart: { icon: "reload", text: "Restart", title: "Restart connector", done: "Restarting" },
+  restart_failed: {
+    icon: "reload",
+    text: "Restart failed tasks",
+    title: "Restart failed tasks",
+    done: "Restarting the failed tasks of",
+  },
+  reset_offsets: {
+    icon: "trim",
+    text: "Reset offsets",
+    title: "Reset offsets",
+    done: "Reset the offsets of",
+  },
+  delete: { icon: "trash", text: "Delete", title: "Delete connector", done: "Deleted" },
 };
 
 /**
@@ -31,14 +37,14 @@ const ACTIONS = {
  *   & import("../../ui/button.js").ButtonProps} props
  */
 export function Operate({ connector: { cluster, name }, action, ...rest }) {
-  const [icon, text, title, done] = ACTIONS[action];
-  const leave = () => {
+  const { icon, text, title, done } = ACTIONS[action];
+  const leaveIfDeleted = () => {
     if (action === "delete") navigate(href(["connect"]), { replace: true });
   };
 
   return html`<${Action} id=${action} icon=${icon} text=${text} ...${rest}>
     <${ChangeDialog} name="operate-connector" title=${title} done="${done} ${name}."
-      onApplied=${leave} change=${() => ({ cluster, connector: name, action })} />
+      onApplied=${leaveIfDeleted} change=${() => ({ cluster, connector: name, action })} />
   <//>`;
 }
 

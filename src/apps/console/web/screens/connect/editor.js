@@ -1,6 +1,9 @@
 /**
  * The dialogs that create and edit a connector, with a form from the definitions of its plugin.
  *
+ * `CreateConnector` and `EditConnector` both show an `Editor`, in which the user switches between
+ * `SettingsForm` and `SettingsJson`.
+ *
  * A plugin validates settings by connecting to its system. The preview therefore waits for a click,
  * so that a half-typed password does not lock an account.
  */
@@ -17,12 +20,19 @@ import { MASK, simpleName } from "./summary.js";
 
 /** @typedef {Record<string, string>} Settings */
 
-/** @typedef {Partial<Api.PluginSetting> & {name: string}} Definition */
+/**
+ * The description of a setting. It has only a name if the plugin does not list the setting.
+ * @typedef {Partial<Api.PluginSetting> & {name: string}} Definition
+ */
+
+/** @typedef {import("../../lib/json.js").JsonNode} JsonNode */
 
 const CLASS = "connector.class";
-const FIXED = ["name", CLASS];
+/** Each connector needs these settings. The form offers them only for a new connector. */
+const IDENTITY_SETTINGS = ["name", CLASS];
 /** Connect marks these as important, but few connectors need them. */
-const RARE = ["topics.regex"];
+const RARE_SETTINGS = ["topics.regex"];
+const HTML_TAG = /<[^<>]+>/g;
 const MODES = [
   { value: "form", label: "Form" },
   { value: "json", label: "JSON" },
@@ -40,22 +50,34 @@ const PLUGIN_TYPES = {
 };
 
 /**
- * Parses settings, or the body of Connect's request that creates a connector. Numbers keep their
- * digits.
+ * Parses the text of the JSON editor. Returns null unless it is an object of strings, numbers and
+ * booleans. Numbers keep their digits.
+ * @returns {Settings | null}
  */
 function parseSettings(/** @type {string} */ text) {
   const root = parseJson(text);
   if (root?.kind !== "object") return null;
 
-  const outer = root.entries ?? [];
-  const config = outer.find(([key, node]) => key === "config" && node.kind === "object");
-  const inner = config?.[1].entries;
-  const entries = inner ? [...outer.filter(([key]) => key === "name"), ...inner] : outer;
-  if (entries.some(([, node]) => node.entries || node.kind === "null")) return null;
+  const settings = [];
+  for (const [name, value] of settingEntries(root)) {
+    if (value.kind === "object" || value.kind === "array" || value.kind === "null") return null;
+    settings.push([name, value.kind === "string" ? unquote(value.text) : value.text]);
+  }
+  return Object.fromEntries(settings);
+}
 
-  return Object.fromEntries(
-    entries.map(([key, node]) => [key, node.kind === "string" ? unquote(node.text) : node.text]),
-  );
+/**
+ * Returns the entries of a JSON object that are settings. The object either consists of settings,
+ * or is the body of Connect's request that creates a connector: `{"name": …, "config": {…}}`.
+ */
+function settingEntries(/** @type {JsonNode} */ root) {
+  const entries = root.entries ?? [];
+  const configEntry = entries.find(([key, value]) => key === "config" && value.kind === "object");
+  if (!configEntry) return entries;
+
+  const [, config] = configEntry;
+  const nameEntries = entries.filter(([key]) => key === "name");
+  return [...nameEntries, ...(config.entries ?? [])];
 }
 
 /** @param {{name: string, isRequired?: boolean}} props */
@@ -65,6 +87,7 @@ function SettingLabel({ name, isRequired }) {
 }
 
 /**
+ * The input for one setting: a menu if its values are known, or else a text field.
  * @param {object} props
  * @param {Definition} props.definition
  * @param {string} [props.value]
@@ -75,7 +98,7 @@ function SettingField({ definition, value = "", plugins, onValue }) {
   const { name, type, required, default_value: fallback, documentation } = definition;
   const hint = value.includes(MASK)
     ? "The hidden part is kept unless you change this field. Then enter the whole value."
-    : documentation?.replace(/<[^<>]+>/g, "");
+    : documentation?.replace(HTML_TAG, "");
   const label = html`<${SettingLabel} name=${name} isRequired=${required} />`;
   const field = {
     label,
@@ -124,17 +147,17 @@ function optionsOf(choices, current, emptyLabel) {
 }
 
 const isImportant = (/** @type {Definition} */ { name, required, importance }) =>
-  (required || importance === "HIGH") && !RARE.includes(name);
+  (required || importance === "HIGH") && !RARE_SETTINGS.includes(name);
 
 /**
  * Divides the names of the settings into those that have a field and those that the user can add.
  * @param {Definition[]} definitions
- * @param {string[]} added
+ * @param {string[]} namesInUse These have a field even if they are not important.
  */
-function divideNames(definitions, added) {
-  const isEditable = (/** @type {string} */ name) => !FIXED.includes(name);
+function divideNames(definitions, namesInUse) {
+  const isEditable = (/** @type {string} */ name) => !IDENTITY_SETTINGS.includes(name);
   const important = definitions.filter(isImportant).map(({ name }) => name);
-  const shown = new Set([...important, ...added].filter(isEditable));
+  const shown = new Set([...important, ...namesInUse].filter(isEditable));
 
   const defined = definitions.map(({ name }) => name);
   const addable = defined.filter((name) => isEditable(name) && !shown.has(name));
@@ -142,6 +165,25 @@ function divideNames(definitions, added) {
 }
 
 /**
+ * A menu that calls `onAdd` with the chosen name, and then returns to its prompt.
+ * @param {{names: string[], onAdd: (name: string) => void}} props
+ */
+function AddSettingMenu({ names, onAdd }) {
+  const options = [
+    { value: "", label: "Choose…" },
+    ...names.map((name) => ({ value: name, label: name })),
+  ];
+  const choose = (/** @type {FieldEvent} */ { currentTarget: menu }) => {
+    onAdd(menu.value);
+    menu.value = "";
+  };
+
+  return html`<${Select} label="Add a setting" options=${options} onChange=${choose}
+    hint=${UNLISTED_SETTINGS_HINT} />`;
+}
+
+/**
+ * The fields for the settings of the chosen plugin.
  * @param {object} props
  * @param {string} props.cluster
  * @param {Settings} props.settings
@@ -150,21 +192,14 @@ function divideNames(definitions, added) {
  */
 function PluginFields({ cluster, settings, plugins, set }) {
   const { data, error } = useApi("connect/plugin", { cluster, class: settings[CLASS] });
-  // A field stays visible when the user empties it.
-  const [added, setAdded] = useState(Object.keys(settings));
+  // The settings that had a value at the start, and those that the user has added. This list only
+  // grows, so that a field stays visible when the user empties it.
+  const [namesInUse, setNamesInUse] = useState(Object.keys(settings));
+  const addName = (/** @type {string} */ name) => setNamesInUse([...namesInUse, name]);
 
   /** @type {Definition[]} */
   const definitions = data?.items ?? [];
-  const { shown, addable } = divideNames(definitions, added);
-
-  const add = (/** @type {FieldEvent} */ { currentTarget }) => {
-    setAdded([...added, currentTarget.value]);
-    currentTarget.value = "";
-  };
-  const options = [
-    { value: "", label: "Choose…" },
-    ...addable.map((value) => ({ value, label: value })),
-  ];
+  const { shown, addable } = divideNames(definitions, namesInUse);
 
   const warning =
     error &&
@@ -180,14 +215,20 @@ function PluginFields({ cluster, settings, plugins, set }) {
   return html`
     ${warning}
     ${shown.map(settingField)}
-    <${Select} key="add" label="Add a setting" options=${options} onChange=${add}
-      hint=${UNLISTED_SETTINGS_HINT} />`;
+    <${AddSettingMenu} key="add" names=${addable} onAdd=${addName} />`;
 }
 
-/** Returns why the settings cannot be validated yet, or false if they can. */
-function problemOf(/** @type {Settings | null} */ settings) {
+/**
+ * Returns why the settings cannot be validated yet, if there is a reason.
+ * @param {Settings | null} settings Null if the JSON is invalid.
+ * @returns {Denial}
+ */
+function validationObstacle(settings) {
   if (!settings) return "Enter a JSON object whose values are strings.";
-  return FIXED.some((name) => !settings[name]) && "Enter a name and choose a plugin.";
+
+  const lacksIdentity = IDENTITY_SETTINGS.some((name) => !settings[name]);
+  if (lacksIdentity) return "Enter a name and choose a plugin.";
+  return false;
 }
 
 /**
@@ -239,33 +280,18 @@ const SettingsJson = ({ text, onChange }) =>
     onInput=${(event) => onChange(event.currentTarget.value)} />`;
 
 /**
- * Without a name in `initial`, the dialog creates a connector. Other props go to `ChangeDialog`.
- * @template {"create-connector" | "edit-connector"} Name
- * @param {{name: Name, cluster: string, initial: Settings,
- *   change: (settings: Settings) => Api.Change<Name>}
- *   & Omit<Parameters<typeof ChangeDialog<Name>>[0], "name" | "change">} props
+ * Holds the settings that the user edits, either in the form or as JSON text. A switch of the mode
+ * carries them over. `settings` has those of the current mode, or is null if the JSON is invalid.
+ * @param {Settings} initial
  */
-function Editor({ cluster, initial, change, children, ...rest }) {
+function useDraft(initial) {
   const [formSettings, setFormSettings] = useState(initial);
   // The text of the JSON editor, or null while the form is shown.
   const [jsonText, setJsonText] = useState(/** @type {string | null} */ (null));
-  const [validatedInput, setValidatedInput] = useState("");
-  const plugins = useApi("connect/plugins", { cluster });
 
   const mode = jsonText === null ? "form" : "json";
   const settings = jsonText === null ? formSettings : parseSettings(jsonText);
-  const problem = problemOf(settings);
-  const input = JSON.stringify([cluster, settings]);
 
-  const validatedChange = () => {
-    if (problem) throw new Error(problem);
-    if (input !== validatedInput) throw new Error("Validate the settings to see what will change.");
-    return change(/** @type {Settings} */ (settings));
-  };
-  const validate = (/** @type {ClickEvent} */ { currentTarget }) => {
-    setValidatedInput(input);
-    currentTarget.form?.querySelector(".preview")?.scrollIntoView();
-  };
   const switchMode = (/** @type {string} */ nextMode) => {
     // The form cannot show invalid JSON.
     if (!settings) return;
@@ -274,18 +300,52 @@ function Editor({ cluster, initial, change, children, ...rest }) {
     setJsonText(nextMode === "json" ? JSON.stringify(settings, null, 2) : null);
   };
 
+  return { mode, settings, formSettings, jsonText, setFormSettings, setJsonText, switchMode };
+}
+
+/**
+ * The dialog for the settings of a connector. Without a name in `initial`, it creates a connector.
+ * `change` turns the settings into the request. Other props go to `ChangeDialog`.
+ * @template {"create-connector" | "edit-connector"} Name
+ * @param {{name: Name, cluster: string, initial: Settings,
+ *   change: (settings: Settings) => Api.Change<Name>}
+ *   & Omit<Parameters<typeof ChangeDialog<Name>>[0], "name" | "change">} props
+ */
+function Editor({ cluster, initial, change, children, ...rest }) {
+  const draft = useDraft(initial);
+  const plugins = useApi("connect/plugins", { cluster });
+  const obstacle = validationObstacle(draft.settings);
+
+  // A click on "Validate" permits the preview of exactly the current input. Any edit changes the
+  // snapshot, and so needs another click.
+  const snapshot = JSON.stringify([cluster, draft.settings]);
+  const [permittedSnapshot, setPermittedSnapshot] = useState("");
+  const validate = (/** @type {ClickEvent} */ { currentTarget }) => {
+    setPermittedSnapshot(snapshot);
+    currentTarget.form?.querySelector(".preview")?.scrollIntoView();
+  };
+
+  const validatedChange = () => {
+    if (obstacle) throw new Error(obstacle);
+    if (snapshot !== permittedSnapshot) {
+      throw new Error("Validate the settings to see what will change.");
+    }
+    return change(/** @type {Settings} */ (draft.settings));
+  };
+
   const editor =
-    jsonText === null
-      ? html`<${SettingsForm} cluster=${cluster} settings=${formSettings} isNew=${!initial.name}
-          plugins=${plugins} onChange=${setFormSettings} />`
-      : html`<${SettingsJson} text=${jsonText} onChange=${setJsonText} />`;
-  const validateButton = html`<${Button} icon="check" denied=${problem} onClick=${validate}>
+    draft.jsonText === null
+      ? html`<${SettingsForm} cluster=${cluster} settings=${draft.formSettings}
+          isNew=${!initial.name} plugins=${plugins} onChange=${draft.setFormSettings} />`
+      : html`<${SettingsJson} text=${draft.jsonText} onChange=${draft.setJsonText} />`;
+  const validateButton = html`<${Button} icon="check" denied=${obstacle} onClick=${validate}>
     Validate
   <//>`;
 
   return html`<${ChangeDialog} ...${rest} change=${validatedChange} action=${validateButton}>
     <div class="long-form">
-      <${Segmented} label="Editor" options=${MODES} value=${mode} onChange=${switchMode} />
+      <${Segmented} label="Editor" options=${MODES} value=${draft.mode}
+        onChange=${draft.switchMode} />
     </div>
     ${children}
     ${editor}
@@ -308,20 +368,26 @@ export function CreateConnector({ clusters }) {
   <//>`;
 }
 
+/**
+ * Returns the settings whose value differs. The value null removes a setting.
+ * @param {Settings} before
+ * @param {Settings} after
+ */
+function changedSettings(before, after) {
+  const allNames = Object.keys({ ...before, ...after });
+  const changedNames = allNames.filter((name) => before[name] !== after[name]);
+  return Object.fromEntries(changedNames.map((name) => [name, after[name] ?? null]));
+}
+
 /** @param {{connector: Api.ConnectorSummary, settings: Settings}} props */
 export function EditConnector({ connector: { cluster, name }, settings }) {
   // The screen keeps polling. A setting that another user changes meanwhile must not be sent back.
   const [initial] = useState(settings);
-  const change = (/** @type {Settings} */ next) => {
-    const changed = Object.keys({ ...initial, ...next }).filter(
-      (key) => initial[key] !== next[key],
-    );
-    return {
-      cluster,
-      connector: name,
-      settings: Object.fromEntries(changed.map((key) => [key, next[key] ?? null])),
-    };
-  };
+  const change = (/** @type {Settings} */ edited) => ({
+    cluster,
+    connector: name,
+    settings: changedSettings(initial, edited),
+  });
 
   return html`<${Editor} name="edit-connector" title="Edit ${name}" submit="Apply"
     cluster=${cluster} initial=${initial} change=${change}

@@ -27,15 +27,17 @@ export const VERDICTS = {
 };
 
 /** Unread records that expire sooner than this get a warning. */
-const EXPIRY_WARNING_MS = 864e5;
+const EXPIRY_WARNING_MS = 24 * 60 * 60 * 1000;
 const TOPICS_SHOWN_MAX = 2;
 
 /** @returns {{label: string, tone?: Tone}} */
 export function verdictOf(/** @type {Api.GroupSummary} */ { diagnosis }) {
-  const isSingleRebalance = diagnosis?.verdict === "rebalancing" && !diagnosis.rebalances;
-  return isSingleRebalance
-    ? { ...VERDICTS.rebalancing, tone: "info" }
-    : VERDICTS[diagnosis?.verdict ?? "unknown"];
+  if (!diagnosis) return VERDICTS.unknown;
+
+  // The API sets `rebalances` only for repeated rebalances. A single one is no problem.
+  const isSingleRebalance = diagnosis.verdict === "rebalancing" && !diagnosis.rebalances;
+  if (isSingleRebalance) return { ...VERDICTS.rebalancing, tone: "info" };
+  return VERDICTS[diagnosis.verdict];
 }
 
 /** Returns whether the lag of a group only reflects its commit interval. */
@@ -50,7 +52,7 @@ export function Lag({ value, isCompacted }) {
 
 /**
  * Returns false for a group without offsets and assignments, such as that of Kafka Connect's
- * workers.
+ * workers. After an error, the topics are unknown, so the group is assumed to have some.
  */
 export const hasTopics = (/** @type {Api.GroupSummary} */ group) =>
   group.topics.length > 0 || group.error !== null;
@@ -118,15 +120,22 @@ function outlook(/** @type {Api.GroupSummary} */ group) {
   const expiry = expiryText(group);
   if (expiresSoon(group)) return html`<${Badge} tone="warn">${expiry}<//>`;
 
-  const text = diagnosis?.catch_up_ms ? `Catches up in ${duration(diagnosis.catch_up_ms)}` : expiry;
-  return text ? html`<span class="soft">${text}</span>` : html`<${Absent} />`;
+  const catchUpMs = diagnosis?.catch_up_ms;
+  const text = catchUpMs ? `Catches up in ${duration(catchUpMs)}` : expiry;
+  if (!text) return html`<${Absent} />`;
+  return html`<span class="soft">${text}</span>`;
 }
 
+/** Names the first topics, and counts the others. */
+function topicsText(/** @type {string[]} */ topics) {
+  const names = topics.slice(0, TOPICS_SHOWN_MAX).join(", ");
+  const omitted = topics.length - TOPICS_SHOWN_MAX;
+  return omitted > 0 ? `${names} and ${plural(omitted, "other")}` : names;
+}
+
+/** The link to a group, above its type and its topics or its error. */
 function name(/** @type {Api.GroupSummary} */ group) {
-  const others = group.topics.length - TOPICS_SHOWN_MAX;
-  const topics =
-    group.topics.slice(0, TOPICS_SHOWN_MAX).join(", ") +
-    (others > 0 ? ` and ${plural(others, "other")}` : "");
+  const topics = topicsText(group.topics);
   const type = group.protocol === "connect" ? "Connect workers" : group.type;
   return html`<a href=${href(["groups", group.name])}>${group.name}</a>
     <small>${[type, group.error ?? topics].filter(Boolean).join(" · ")}</small>`;

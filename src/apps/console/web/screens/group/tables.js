@@ -24,14 +24,25 @@ const keyOf = (/** @type {Api.PartitionView} */ row) => `${row.topic}-${row.part
 export const recordLink = (topic, partition, offset) =>
   href(["topics", topic, "records"], { partition, offset });
 
-function partitionName(/** @type {Api.PartitionView} */ row, /** @type {boolean} */ isProblem) {
-  const stall = isStalled(row) && `No commit progress for ${duration(row.stalled_ms ?? 0)}`;
-  const problem = row.open_transaction ? "Blocked" : "Stuck";
+/**
+ * The link to a partition, with a badge if it stops the group and a note if its commits stall.
+ * @param {Api.PartitionView} row
+ * @param {Api.Diagnosis} diagnosis
+ */
+function partitionName(row, diagnosis) {
   const link = html`<a href=${href(["topics", row.topic])}>${keyOf(row)}</a>`;
-  const badge = isProblem && html` <${Badge} tone="bad">${problem}<//>`;
-  const stallNote = stall && html`<small>${stall}</small>`;
+
+  const badgeText = row.open_transaction ? "Blocked" : "Stuck";
+  const badge = isProblem(row, diagnosis) && html` <${Badge} tone="bad">${badgeText}<//>`;
+
+  const stallText = isStalled(row) && `No commit progress for ${duration(row.stalled_ms ?? 0)}`;
+  const stallNote = stallText && html`<small>${stallText}</small>`;
   return html`${link}${badge}${stallNote}`;
 }
+
+/** Pads the partition number with zeros, so that the keys sort correctly as text. */
+const partitionSortKey = (/** @type {Api.PartitionView} */ row) =>
+  `${row.topic} ${String(row.partition).padStart(10, "0")}`;
 
 function nextRecord(/** @type {Api.PartitionView} */ row) {
   const offset = row.first_unread ?? row.offset;
@@ -77,34 +88,64 @@ const SkipButton = ({ row, offset, denied }) =>
 const timeLag = (/** @type {Api.PartitionView} */ row) =>
   html`<${TimeLag} ms=${row.time_lag_ms} reason=${row.time_lag_error ?? row.lag_error} />`;
 
+/** @returns {Column<Api.PartitionView>} */
+function memberColumn(/** @type {Api.MemberView[]} */ members) {
+  const membersById = new Map(members.map((member) => [member.id, member]));
+  const clientId = (/** @type {Api.PartitionView} */ row) =>
+    membersById.get(row.member ?? "")?.client_id ?? null;
+
+  return {
+    label: "Member",
+    sort: "member",
+    isOptional: true,
+    value: clientId,
+    cell: (row) => clientId(row) ?? html`<${Absent} />`,
+  };
+}
+
+/**
+ * @param {Api.PartitionView[]} partitions
+ * @param {Api.Diagnosis} diagnosis
+ * @returns {Column<Api.PartitionView>}
+ */
+function lagColumn(partitions, diagnosis) {
+  const lags = partitions.map(({ lag }) => big(lag) ?? 0n);
+  const largest = lags.reduce((a, b) => (a > b ? a : b), 0n);
+
+  return {
+    label: "Lag",
+    sort: "lag",
+    isNumeric: true,
+    value: (row) => big(row.lag),
+    cell: (row) => html`<${LagBar} row=${row} largest=${largest} diagnosis=${diagnosis} />`,
+  };
+}
+
+/** @returns {Column<Api.PartitionView>} */
+const skipColumn = (/** @type {Denial} */ denied) => ({
+  label: "Skip",
+  isAction: true,
+  cell: (row) =>
+    row.first_unread !== null &&
+    html`<${SkipButton} row=${row} offset=${row.first_unread} denied=${denied} />`,
+});
+
 /** @param {Details & {denied: string | false}} details */
 function partitionColumns({ group: { diagnosis }, partitions, members, denied }) {
-  const largest = partitions.map(({ lag }) => big(lag) ?? 0n).reduce((a, b) => (a > b ? a : b), 0n);
-  const byId = new Map(members.map((member) => [member.id, member]));
-  const memberName = (/** @type {Api.PartitionView} */ row) =>
-    byId.get(row.member ?? "")?.client_id ?? null;
-  const lag = (/** @type {Api.PartitionView} */ row) =>
-    html`<${LagBar} row=${row} largest=${largest} diagnosis=${diagnosis} />`;
-  const skip = (/** @type {Api.PartitionView} */ row) =>
-    row.first_unread !== null &&
-    html`<${SkipButton} row=${row} offset=${row.first_unread} denied=${denied} />`;
-
   /** @type {Column<Api.PartitionView>[]} */
   const columns = [
     {
       label: "Partition",
       sort: "partition",
-      cell: (row) => partitionName(row, isProblem(row, diagnosis)),
-      // The addend gives all numbers the same length, so that they sort correctly as text.
-      value: (row) => `${row.topic} ${1e10 + row.partition}`,
+      value: partitionSortKey,
+      cell: (row) => partitionName(row, diagnosis),
     },
-    {
-      label: "Member",
-      sort: "member",
-      isOptional: true,
-      value: memberName,
-      cell: (row) => memberName(row) ?? html`<${Absent} />`,
-    },
+  ];
+
+  const hasAssignments = partitions.some(({ member }) => member !== null);
+  if (hasAssignments) columns.push(memberColumn(members));
+
+  columns.push(
     { label: "Next offset", isNumeric: true, cell: nextRecord },
     {
       label: "End offset",
@@ -112,7 +153,7 @@ function partitionColumns({ group: { diagnosis }, partitions, members, denied })
       isOptional: true,
       cell: (row) => html`<${Integer} value=${row.end} />`,
     },
-    { label: "Lag", sort: "lag", isNumeric: true, value: (row) => big(row.lag), cell: lag },
+    lagColumn(partitions, diagnosis),
     {
       label: "Time lag",
       sort: "time_lag",
@@ -120,11 +161,11 @@ function partitionColumns({ group: { diagnosis }, partitions, members, denied })
       value: (row) => big(row.time_lag_ms),
       cell: timeLag,
     },
-  ];
-  if (members.length === 0) columns.push({ label: "Skip", isAction: true, cell: skip });
+  );
 
-  const hasAssignments = partitions.some(({ member }) => member !== null);
-  return hasAssignments ? columns : columns.filter(({ sort }) => sort !== "member");
+  // The offsets of a group can be changed only while it has no members.
+  if (members.length === 0) columns.push(skipColumn(denied));
+  return columns;
 }
 
 /** @param {Details & {denied: string | false}} props */

@@ -1,6 +1,11 @@
 /**
  * The graph around one topic, and the same flows as a table. Nodes are links; the edges between
  * them are SVG.
+ *
+ * The API assigns each node a `column`, which is its number of steps from the chosen topic. That
+ * topic is in column 0, its sources are in negative columns, and its destinations in positive ones.
+ * Even columns hold topics, and odd columns hold the applications that write or read them. An edge
+ * names its two nodes by their indexes in `nodes`.
  */
 
 import { plural } from "../../lib/format.js";
@@ -19,36 +24,22 @@ await stylesheet(import.meta.resolve("./graph.css"));
 
 /** Height of a node with the space below it. `graph.css` has the same value. */
 const ROW_PX = 58;
+/** Number of rows that are assumed to be visible without scrolling. */
+const FIRST_SCREEN_ROWS = 8;
+const EDGE_WIDTH_MIN_PX = 1.25;
+const EDGE_WIDTH_MAX_PX = 4;
+/** Topics are suggested once the input has not changed for this long. */
+const INPUT_DELAY_MS = 200;
 const STEPS = ["1", "2", "4"].map((value) => ({ value, label: plural(value, "step") }));
 
-/**
- * Icon, description and link of each kind of node.
- * @type {Record<Api.NodeKind, [IconName, string, (node: Api.PlacedNode) => string]>}
- */
+/** @type {Record<Api.NodeKind, {icon: IconName, description: string}>} */
 const KINDS = {
-  topic: ["topic", "Topic", ({ name }) => href(["lineage"], { topic: name })],
-  application: [
-    "client",
-    "Application",
-    ({ name, owner }) => href(["clients"], { principal: owner, client_id: name }),
-  ],
-  streams: [
-    "client",
-    "Kafka Streams",
-    ({ name, owner }) => href(["clients"], { principal: owner, filter: name }),
-  ],
-  connector: [
-    "connect",
-    "Connector",
-    ({ name, owner }) =>
-      owner ? href(["connect", owner, name]) : href(["clients"], { filter: name }),
-  ],
-  group: ["group", "Group", ({ name }) => href(["groups", name])],
-  principal: [
-    "user",
-    "Unused permission",
-    ({ name }) => href(["access", "acls"], { principal: name }),
-  ],
+  topic: { icon: "topic", description: "Topic" },
+  application: { icon: "client", description: "Application" },
+  streams: { icon: "client", description: "Kafka Streams" },
+  connector: { icon: "connect", description: "Connector" },
+  group: { icon: "group", description: "Group" },
+  principal: { icon: "user", description: "Unused permission" },
 };
 /** @type {Lookup<Api.Evidence, string>} */
 const EVIDENCE = {
@@ -58,30 +49,63 @@ const EVIDENCE = {
   acl: "unused ACL",
 };
 
-/** The topic in the centre links to its own screen, and any other topic to its graph. */
-function link(/** @type {Api.PlacedNode} */ node) {
-  if (node.column === 0) return href(["topics", node.name]);
+/**
+ * The topic in the centre links to its own screen, and any other topic to its graph. The `owner` of
+ * a client is its principal, and that of a connector is its Connect cluster.
+ * @returns {string}
+ */
+function nodeHref(/** @type {Api.PlacedNode} */ { kind, name, owner, column }) {
+  if (column === 0) return href(["topics", name]);
 
-  const [, , linkOf] = KINDS[node.kind];
-  return linkOf(node);
+  switch (kind) {
+    case "topic":
+      return href(["lineage"], { topic: name });
+    case "application":
+      return href(["clients"], { principal: owner, client_id: name });
+    case "streams":
+      return href(["clients"], { principal: owner, filter: name });
+    case "connector":
+      return owner ? href(["connect", owner, name]) : href(["clients"], { filter: name });
+    case "group":
+      return href(["groups", name]);
+    case "principal":
+      return href(["access", "acls"], { principal: name });
+  }
 }
 
+/** The line below the name of a node. */
 function describe(/** @type {Api.PlacedNode} */ { kind, owner }) {
   if (kind === "application" && owner) return owner;
-
-  const [, description] = KINDS[kind];
-  return description;
+  return KINDS[kind].description;
 }
 
-function heading(/** @type {number} */ column) {
+function columnHeading(/** @type {number} */ column) {
   if (column === 0) return "Topic";
-  if (Math.abs(column) === 1) return column < 0 ? "Writers" : "Readers";
+  if (column === -1) return "Writers";
+  if (column === 1) return "Readers";
 
   const direction = column < 0 ? "Upstream" : "Downstream";
-  return `${direction} ${column % 2 ? "applications" : "topics"}`;
+  const content = column % 2 === 0 ? "topics" : "applications";
+  return `${direction} ${content}`;
+}
+
+const isFlowing = (/** @type {Api.Edge} */ edge) => Number(edge.bytes_per_second) > 0;
+
+/** An edge gets half a pixel wider for each tenfold increase of its rate beyond about 100 B/s. */
+function edgeWidthPx(/** @type {Api.Edge} */ { bytes_per_second: rate }) {
+  const ordersOfMagnitude = Math.log10(1 + (rate ?? 0) / 100);
+  return Math.min(EDGE_WIDTH_MAX_PX, EDGE_WIDTH_MIN_PX + ordersOfMagnitude / 2);
 }
 
 /**
+ * Returns the SVG path of an S-shaped curve from the left side (x = 0) to the right side (x = 100).
+ * @param {number} startY
+ * @param {number} endY
+ */
+const curve = (startY, endY) => `M0 ${startY}C50 ${startY} 50 ${endY} 100 ${endY}`;
+
+/**
+ * The edges between two adjacent columns. The image is stretched to the width of the gap.
  * @param {object} props
  * @param {Api.Edge[]} props.edges
  * @param {Api.PlacedNode[]} props.nodes
@@ -90,18 +114,18 @@ function heading(/** @type {number} */ column) {
  * @param {Api.PlacedNode} [props.active] The node under the pointer or with the focus.
  */
 function Edges({ edges, nodes, heightPx, centreOf, active }) {
-  const path = (/** @type {Api.Edge} */ { from, to, evidence, bytes_per_second: rate }) => {
-    const start = centreOf(nodes[from]);
-    const end = centreOf(nodes[to]);
-    const state = classes(
-      evidence.includes("acl") && "unused",
-      Number(rate) > 0 && "flowing",
-      active && active !== nodes[from] && active !== nodes[to] && "dimmed",
+  const path = (/** @type {Api.Edge} */ edge) => {
+    const source = nodes[edge.from];
+    const target = nodes[edge.to];
+    const isDimmed = active && active !== source && active !== target;
+    const className = classes(
+      edge.evidence.includes("acl") && "unused",
+      isFlowing(edge) && "flowing",
+      isDimmed && "dimmed",
     );
-    // The width grows with the logarithm of the rate, from 1.25 to 4 pixels.
-    const widthPx = Math.min(4, 1.25 + Math.log10(1 + (rate ?? 0) / 100) / 2);
-    return html`<path class=${state} d="M0 ${start}C50 ${start} 50 ${end} 100 ${end}"
-      stroke-width=${widthPx} />`;
+
+    return html`<path class=${className} d=${curve(centreOf(source), centreOf(target))}
+      stroke-width=${edgeWidthPx(edge)} />`;
   };
 
   return html`<svg viewBox="0 0 100 ${heightPx}" preserveAspectRatio="none" height=${heightPx}
@@ -114,15 +138,12 @@ function Edges({ edges, nodes, heightPx, centreOf, active }) {
  *   onLeave: () => void}} props
  */
 function NodeBox({ node, inbound, onEnter, onLeave }) {
-  const [icon] = KINDS[node.kind];
-  const arrow = classes(
-    inbound.length > 0 && "target",
-    inbound.some((edge) => Number(edge.bytes_per_second) > 0) && "flowing",
-  );
+  const { icon } = KINDS[node.kind];
+  const arrow = classes(inbound.length > 0 && "target", inbound.some(isFlowing) && "flowing");
   const className = classes("node", `is-${node.kind}`, node.column === 0 && "centre", arrow);
 
   return html`<li>
-    <a class=${className} href=${link(node)} title=${node.name}
+    <a class=${className} href=${nodeHref(node)} title=${node.name}
       onPointerEnter=${onEnter} onPointerLeave=${onLeave} onFocus=${onEnter} onBlur=${onLeave}>
       <${Icon} name=${icon} />
       <strong>${clientName(node.name)}</strong>
@@ -131,25 +152,29 @@ function NodeBox({ node, inbound, onEnter, onLeave }) {
   </li>`;
 }
 
-/** Arranges the nodes in columns from left to right, and computes their vertical positions. */
+/**
+ * Arranges the nodes in columns from left to right. `topOf` returns the space above a column, and
+ * `centreOf` the vertical position of a node's centre, both in pixels.
+ */
 function layOut(/** @type {Api.PlacedNode[]} */ nodes) {
-  const positions = [...new Set(nodes.map((node) => node.column))].sort((a, b) => a - b);
-  const columns = new Map(
-    positions.map((position) => [position, nodes.filter((node) => node.column === position)]),
-  );
-  const lengths = [...columns.values()].map((column) => column.length);
-  const heightPx = ROW_PX * Math.max(...lengths);
+  const columns = [...new Set(nodes.map((node) => node.column))].sort((a, b) => a - b);
+  const nodesIn = (/** @type {number} */ column) => nodes.filter((node) => node.column === column);
+
+  const rowCounts = columns.map((column) => nodesIn(column).length);
+  const heightPx = ROW_PX * Math.max(...rowCounts);
 
   // Short columns are centred, but stay within the first screen of a tall graph.
-  const firstScreenPx = Math.min(heightPx, 8 * ROW_PX);
-  const topOf = (/** @type {Api.PlacedNode[]} */ column) =>
-    Math.max(0, (firstScreenPx - column.length * ROW_PX) / 2);
+  const firstScreenPx = Math.min(heightPx, FIRST_SCREEN_ROWS * ROW_PX);
+  const topOf = (/** @type {number} */ column) => {
+    const freePx = firstScreenPx - nodesIn(column).length * ROW_PX;
+    return Math.max(0, freePx / 2);
+  };
   const centreOf = (/** @type {Api.PlacedNode} */ node) => {
-    const column = columns.get(node.column) ?? [];
-    return topOf(column) + (column.indexOf(node) + 0.5) * ROW_PX;
+    const row = nodesIn(node.column).indexOf(node);
+    return topOf(node.column) + (row + 0.5) * ROW_PX;
   };
 
-  return { columns, heightPx, topOf, centreOf };
+  return { columns, nodesIn, heightPx, topOf, centreOf };
 }
 
 /** @param {{nodes: Api.PlacedNode[], edges: Api.Edge[]}} props */
@@ -157,7 +182,7 @@ function Graph({ nodes, edges }) {
   // The index of the node that has the pointer or the focus.
   const [activeIndex, setActiveIndex] = useState(/** @type {number | null} */ (null));
   const active = activeIndex === null ? undefined : nodes[activeIndex];
-  const { columns, heightPx, topOf, centreOf } = layOut(nodes);
+  const { columns, nodesIn, heightPx, topOf, centreOf } = layOut(nodes);
 
   const box = (/** @type {Api.PlacedNode} */ node) => {
     const inbound = edges.filter(({ to }) => nodes[to] === node);
@@ -165,18 +190,20 @@ function Graph({ nodes, edges }) {
       onEnter=${() => setActiveIndex(nodes.indexOf(node))}
       onLeave=${() => setActiveIndex(null)} />`;
   };
-  const edgesInto = (/** @type {number} */ position) => {
-    const inbound = edges.filter(({ to }) => nodes[to].column === position);
+
+  const edgesInto = (/** @type {number} */ column) => {
+    const inbound = edges.filter(({ to }) => nodes[to].column === column);
     return html`<${Edges} edges=${inbound} nodes=${nodes} heightPx=${heightPx}
       centreOf=${centreOf} active=${active} />`;
   };
-  const columnsWithEdges = [...columns].map(([position, column], index) => {
+
+  const columnsWithEdges = columns.map((column, index) => {
     const style = { "--top": `${topOf(column)}px` };
     return html`
-      ${index > 0 && edgesInto(position)}
+      ${index > 0 && edgesInto(column)}
       <div>
-        <small>${heading(position)}</small>
-        <ul style=${style}>${column.map(box)}</ul>
+        <small>${columnHeading(column)}</small>
+        <ul style=${style}>${nodesIn(column).map(box)}</ul>
       </div>`;
   });
 
@@ -192,7 +219,7 @@ function Graph({ nodes, edges }) {
 
 /** The node at either end of a flow. */
 const endpoint = (/** @type {Api.PlacedNode} */ node) =>
-  html`<a href=${link(node)}>${clientName(node.name)}</a><small>${describe(node)}</small>`;
+  html`<a href=${nodeHref(node)}>${clientName(node.name)}</a><small>${describe(node)}</small>`;
 
 /** Lists the sources from which a flow is known. */
 function evidenceList(/** @type {Api.Edge} */ { evidence, groups }) {
@@ -229,7 +256,7 @@ function Flows({ nodes, edges }) {
 function TopicChooser() {
   const id = useId();
   const [text, setText] = useState("");
-  const settledText = useDebounced(text, 200);
+  const settledText = useDebounced(text, INPUT_DELAY_MS);
   const { data } = useApi("search", { q: settledText });
   const names = (data?.items ?? []).filter(({ kind }) => kind === "topic").map(({ name }) => name);
 
@@ -237,22 +264,24 @@ function TopicChooser() {
     setText("");
     setQuery({ topic, offset: null }, { push: true });
   };
-  const input = (/** @type {FieldEvent} */ { currentTarget: { value }, inputType }) => {
-    const isChosen = !inputType || inputType === "insertReplacementText";
-    if (isChosen && names.includes(value)) open(value);
+  const handleInput = (/** @type {FieldEvent} */ { currentTarget: { value }, inputType }) => {
+    // A datalist has no event of its own. Depending on the browser, the choice of a suggestion is
+    // an input event without a type, or one that replaces the text.
+    const isSuggestion = !inputType || inputType === "insertReplacementText";
+    if (isSuggestion && names.includes(value)) open(value);
     else setText(value);
   };
-
   const openOnEnter = (/** @type {KeyboardEvent} */ { key }) => {
     if (key === "Enter" && text.trim()) open(text.trim());
   };
+
   const suggestions = names.map((name) => html`<option value=${name} />`);
 
   return html`<div class="filter">
     <${Icon} name="search" />
     <input type="search" list=${id} aria-label="Go to a topic" placeholder="Go to a topic"
-      autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text} onInput=${input}
-      onKeyDown=${openOnEnter} />
+      autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text}
+      onInput=${handleInput} onKeyDown=${openOnEnter} />
     <datalist id=${id}>${suggestions}</datalist>
   </div>`;
 }

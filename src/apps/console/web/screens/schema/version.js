@@ -44,16 +44,20 @@ function indented({ kind, text, entries }, indent = "") {
   if (entries.length === 0) return open + close;
 
   const innerIndent = `${indent}  `;
-  const parts = entries.map(([key, node]) => {
-    const value = indented(node, innerIndent);
+  const parts = entries.map(([key, child]) => {
+    const value = indented(child, innerIndent);
     return kind === "object" ? `${JSON.stringify(key)}: ${value}` : value;
   });
 
   const oneLine = open + parts.join(", ") + close;
   const fits = indent.length + oneLine.length <= LINE_CHARS_MAX && !oneLine.includes("\n");
+
+  // The whole schema and a list of objects, such as the fields of a record, get one line per entry
+  // even if they are short.
   const isRoot = indent === "";
-  const hasOnlyObjects = entries.every(([, node]) => node.kind === "object");
-  if (fits && !isRoot && !hasOnlyObjects) return oneLine;
+  const hasOnlyObjects = entries.every(([, child]) => child.kind === "object");
+  const needsLinePerEntry = isRoot || hasOnlyObjects;
+  if (fits && !needsLinePerEntry) return oneLine;
 
   const body = parts.map((part) => innerIndent + part).join(",\n");
   return `${open}\n${body}\n${indent}${close}`;

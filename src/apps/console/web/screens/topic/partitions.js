@@ -19,8 +19,18 @@ const SKEW_FACTOR = 2n;
 const SKEW_RECORDS_MIN = 1000n;
 
 const big = (/** @type {string | null} */ value) => (value === null ? null : BigInt(value));
-const factor = (/** @type {Row} */ row) => row.replicas.length - row.adding.length;
-const hasProblem = (/** @type {Row} */ row) => row.leader === null || row.isr.length < factor(row);
+
+/** The replicas that a reassignment is still adding do not count. */
+const replicationFactor = (/** @type {Row} */ row) => row.replicas.length - row.adding.length;
+
+const hasProblem = (/** @type {Row} */ row) =>
+  row.leader === null || row.isr.length < replicationFactor(row);
+
+/** Sorts offline partitions first, and then those that lack the most in-sync replicas. */
+function healthRank(/** @type {Row} */ row) {
+  if (row.leader === null) return -Infinity;
+  return row.isr.length - replicationFactor(row);
+}
 
 /**
  * @param {Row} row
@@ -50,7 +60,7 @@ function Replicas({ row }) {
 function state(row) {
   if (row.leader === null) return html`<${Badge} tone="bad">Offline<//>`;
   if (hasProblem(row))
-    return html`<${Badge} tone="warn">${row.isr.length} of ${factor(row)} in sync<//>`;
+    return html`<${Badge} tone="warn">${row.isr.length} of ${replicationFactor(row)} in sync<//>`;
   return html`<${Status} tone="good">In sync<//>`;
 }
 
@@ -65,12 +75,19 @@ function distribution(rows, isCompacted) {
   const total = counts.reduce((a, b) => a + b, 0n);
   const largest = counts.reduce((a, b) => (a > b ? a : b), 0n);
 
-  const isSkewed = (/** @type {bigint | null} */ records) =>
-    !isCompacted &&
-    records !== null &&
-    records >= SKEW_RECORDS_MIN &&
-    records * BigInt(counts.length - 1) > (total - records) * SKEW_FACTOR;
-  return { largest, isSkewed, meanRatio: ratio(total, largest) / (counts.length || 1) };
+  const isSkewed = (/** @type {bigint | null} */ records) => {
+    if (isCompacted || records === null || records < SKEW_RECORDS_MIN) return false;
+
+    // This is `records > SKEW_FACTOR * otherRecords / otherPartitions`, without a division that
+    // would round or divide by zero.
+    const otherRecords = total - records;
+    const otherPartitions = BigInt(counts.length - 1);
+    return records * otherPartitions > SKEW_FACTOR * otherRecords;
+  };
+
+  // The mean number of records, as a fraction of the largest partition.
+  const meanRatio = ratio(total, largest) / (counts.length || 1);
+  return { largest, isSkewed, meanRatio };
 }
 
 /** @typedef {ReturnType<typeof distribution>} Distribution */
@@ -104,7 +121,7 @@ function columns(/** @type {Distribution} */ spread) {
       label: "State",
       sort: "state",
       isBesideName: true,
-      value: (row) => (row.leader === null ? -Infinity : row.isr.length - factor(row)),
+      value: healthRank,
       cell: state,
     },
     {

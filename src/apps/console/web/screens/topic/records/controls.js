@@ -12,6 +12,7 @@ const ORDERS = [
   { value: "newest", label: "Newest first" },
   { value: "oldest", label: "Oldest first" },
 ];
+/** The label for each value of the URL parameter `since`, which is an age in milliseconds. */
 const AGES = {
   900000: "Last 15 minutes",
   3600000: "Last hour",
@@ -41,7 +42,10 @@ export function SearchBox({ value, onSearch }) {
 
   const input = (/** @type {FieldEvent} */ { currentTarget: { value: text } }) => {
     setDraft(text);
-    if (!text && value) onSearch("");
+
+    // Emptying the box removes the current filter without Enter.
+    const isCleared = text === "" && value !== "";
+    if (isCleared) onSearch("");
   };
   const submit = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
@@ -89,7 +93,8 @@ function Bound({ name, label, url }) {
   const offset = isTime ? "" : bound;
 
   const setBound = (/** @type {string | null} */ text) => {
-    // `since` is another way to set the start, so only a new end keeps it.
+    // The parameter `since` sets the start as an age, and takes precedence over `from`. A change of
+    // `from` must therefore remove it.
     const since = name === "until" ? url.since : null;
     changeSearch({ [name]: text, since });
   };
@@ -139,13 +144,21 @@ function OrderAndRange({ url }) {
     { value: "", label: "Any time" },
     ...Object.entries(AGES).map(([value, label]) => ({ value, label })),
   ];
-  const range = url.from || url.until ? "custom" : (url.since ?? "");
+  // "custom" is not among the ages, so `Choice` shows it with the label `other`.
+  const hasBounds = url.from || url.until;
+  const range = hasBounds ? "custom" : (url.since ?? "");
+
+  // The default order is left out of the URL.
+  const setOrder = (/** @type {string} */ order) =>
+    changeSearch({ order: order === "oldest" ? order : null });
+  const setAge = (/** @type {string} */ ageMs) =>
+    changeSearch({ since: ageMs || null, from: null, until: null });
 
   return html`
     <${Segmented} label="Order" options=${ORDERS} value=${url.order ?? "newest"}
-      onChange=${(order) => changeSearch({ order: order === "oldest" && order })} />
+      onChange=${setOrder} />
     <${Choice} label="Time range" options=${ages} other="Custom range" value=${range}
-      onChange=${(since) => changeSearch({ since: since || null, from: null, until: null })} />`;
+      onChange=${setAge} />`;
 }
 
 /**
@@ -164,10 +177,11 @@ function RemoveColumnButtons({ columns }) {
 
 /** @param {{url: Record<string, string>, partitions: Api.PartitionRow[]}} props */
 export function Options({ url, partitions }) {
-  const [open, setOpen] = useState("");
-  const toggle = (/** @type {string} */ id) => ({
-    "aria-expanded": open === id,
-    onClick: () => setOpen(open === id ? "" : id),
+  // At most one of the panels "options" and "syntax" is open. The button of a panel toggles it.
+  const [openPanel, setOpenPanel] = useState(/** @type {string | null} */ (null));
+  const toggleProps = (/** @type {string} */ panel) => ({
+    "aria-expanded": openPanel === panel,
+    onClick: () => setOpenPanel(openPanel === panel ? null : panel),
   });
 
   const partitionOptions = [
@@ -187,10 +201,10 @@ export function Options({ url, partitions }) {
       <${Choice} label="Partitions" options=${partitionOptions}
         other="Partitions ${url.partitions}" value=${url.partitions ?? ""}
         onChange=${(value) => changeSearch({ partitions: value || null })} />
-      <${Button} kind="quiet" icon="settings" ...${toggle("options")}>${optionsText}<//>
-      <${Button} kind="quiet" icon="info" ...${toggle("syntax")}>Syntax<//>
+      <${Button} kind="quiet" icon="settings" ...${toggleProps("options")}>${optionsText}<//>
+      <${Button} kind="quiet" icon="info" ...${toggleProps("syntax")}>Syntax<//>
       <${RemoveColumnButtons} columns=${readColumns(url.columns)} />
     </div>
-    ${open === "options" && html`<${MoreOptions} url=${url} />`}
-    ${open === "syntax" && html`<${Syntax} />`}`;
+    ${openPanel === "options" && html`<${MoreOptions} url=${url} />`}
+    ${openPanel === "syntax" && html`<${Syntax} />`}`;
 }

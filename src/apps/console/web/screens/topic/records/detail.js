@@ -34,6 +34,8 @@ const KINDS = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
 /** Length of the base64 text of 3 KiB. */
 const DUMP_LENGTH_MAX = 4096;
 const LITERAL_LENGTH_MAX = 1000;
+/** Matches a filter that compares a field, such as `value.id == 7`, instead of searching text. */
+const EXPRESSION = /^(key|value|headers)\b.*(==|!=|[<>]| in )/;
 
 const wide = matchMedia("(min-width: 1260px)");
 const isWide = createStore(wide.matches);
@@ -46,7 +48,9 @@ const revealList = () => (isWide.get() ? {} : CLOSED);
 function literal(/** @type {Api.Part | null} */ part) {
   if (!part || part.form === "base64" || part.text.length > LITERAL_LENGTH_MAX) return null;
   if (part.form === "text") return JSON.stringify(part.text);
-  return /^\s*[[{]/.test(part.text) ? null : part.text;
+
+  const isObjectOrArray = /^\s*[[{]/.test(part.text);
+  return isObjectOrArray ? null : part.text;
 }
 
 const filterBy = (/** @type {string} */ condition, changes = {}) =>
@@ -72,7 +76,7 @@ function fieldActions(root, url) {
 
   // Only an expression can be combined with another one.
   const filter = url.q ?? "";
-  const isExpression = /^(key|value|headers)\b.*(==|!=|[<>]| in )/.test(filter);
+  const isExpression = EXPRESSION.test(filter);
   const operand = filter.includes("||") ? `(${filter})` : filter;
 
   return [
@@ -102,13 +106,14 @@ function Content({ part, name, url }) {
   // Text in another character set, or with control characters as separators, remains readable in
   // this form.
   const ascii = atob(start).replace(/[^ -~]/g, "·");
+  const containsWord = /\w{4}/.test(ascii);
   const asciiDump = html`<div class="json" role="group" aria-label="${name} as ASCII">
     ${ascii}${rest}
   </div>`;
 
   return html`
     <div class="json">${hex(start)}${rest}</div>
-    ${/\w{4}/.test(ascii) && asciiDump}`;
+    ${containsWord && asciiDump}`;
 }
 
 /**
@@ -132,8 +137,9 @@ function FindKeyButton({ part }) {
   const key = literal(part);
   if (!key) return null;
 
-  // Only the text of a key tells its partition.
-  const search = () => filterBy(`key == ${key}`, { all: part.encoding !== "text" });
+  // The partition of a key follows from its bytes. The filter has those only if the key is text.
+  const needsAllPartitions = part.encoding !== "text";
+  const search = () => filterBy(`key == ${key}`, { all: needsAllPartitions });
   return html`<${Button} kind="quiet" icon="filter" label="Find the records with this key"
     onClick=${search} />`;
 }

@@ -29,7 +29,9 @@ const FORMATS = {
 };
 /** The byte order mark makes spreadsheets read the file as UTF-8. */
 const CSV_HEADER = "\ufeffpartition,offset,time,key,value,headers\n";
-const NOTHING = {
+
+/** @typedef {typeof NOTHING_RECEIVED} Received The part of an export that has arrived. */
+const NOTHING_RECEIVED = {
   count: 0,
   sizeBytes: 0,
   progress: /** @type {Api.SearchProgress | null} */ (null),
@@ -73,7 +75,7 @@ function exportedSearch(/** @type {Props} */ { search, selected }) {
 
 /**
  * Describes the progress of an export, or its scope before it has started.
- * @param {typeof NOTHING} received
+ * @param {Received} received
  * @param {number} selectedCount
  */
 function statusText({ count, sizeBytes, progress }, selectedCount) {
@@ -88,12 +90,12 @@ function statusText({ count, sizeBytes, progress }, selectedCount) {
 }
 
 /** Returns the first problem that the search has met in a partition. */
-const partitionProblem = (/** @type {typeof NOTHING} */ { progress }) =>
+const partitionProblem = (/** @type {Received} */ { progress }) =>
   progress?.partitions.find((partition) => partition.problem)?.problem;
 
 /**
  * Returns whether all requested records have arrived.
- * @param {typeof NOTHING} received
+ * @param {Received} received
  * @param {number} selectedCount
  */
 function hasAllRecords(received, selectedCount) {
@@ -109,7 +111,7 @@ function hasAllRecords(received, selectedCount) {
  */
 function useExport({ search, selected }, format) {
   const [isStarted, setStarted] = useState(false);
-  const [received, setReceived] = useState(NOTHING);
+  const [received, setReceived] = useState(NOTHING_RECEIVED);
   const parts = useRef(/** @type {BlobPart[]} */ ([]));
 
   const { status, error, cancel } = useStream(isStarted ? "records/export" : null, {
@@ -135,16 +137,20 @@ function useExport({ search, selected }, format) {
   };
 
   const isComplete = hasAllRecords(received, selected.length);
-  useEffect(() => {
+  const isTooLarge = received.sizeBytes > BYTES_MAX;
+  const saveOrCancel = () => {
     if (status === "ended" && isComplete) save();
-    else if (status === "open" && received.sizeBytes > BYTES_MAX) cancel();
-  }, [status, received.sizeBytes, received.progress]);
+    else if (status === "open" && isTooLarge) cancel();
+  };
+  useEffect(saveOrCancel, [status, received.sizeBytes, received.progress]);
 
   /** @returns {"ready" | "running" | "incomplete"} */
   function currentPhase() {
     if (!isStarted) return "ready";
-    if (status === "open" || status === "idle" || isComplete) return "running";
-    return "incomplete";
+    if (status === "open" || status === "idle") return "running";
+
+    // A complete export stays busy until the effect above has saved it and closed the dialog.
+    return isComplete ? "running" : "incomplete";
   }
 
   return { phase: currentPhase(), received, error, start: () => setStarted(true), save };
@@ -166,7 +172,7 @@ function FormatField({ format, hasRegistry, disabled, onChange }) {
     disabled=${disabled} onInput=${choose} />`;
 }
 
-/** @param {{error?: Error, received: typeof NOTHING}} props */
+/** @param {{error?: Error, received: Received}} props */
 function IncompleteNotice({ error, received }) {
   const tone = error ? "bad" : "warn";
   const reason = error?.message ?? partitionProblem(received) ?? LIMIT_ADVICE;

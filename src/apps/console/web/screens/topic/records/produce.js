@@ -11,19 +11,27 @@ import { partText } from "./table.js";
 /** @typedef {Input["encoding"] | "null"} Encoding */
 /** @typedef {Api.Change<"produce-record">["headers"][number]} HeaderInput */
 
+/** Binary encodings that the node can also produce from their text. */
+const BINARY = /** @type {const} */ (["int32", "int64", "uuid"]);
+
+/** Returns whether a part, which is a key, a value or the value of a header, is stored as text. */
 const isVerbatim = (/** @type {Api.Part} */ part) =>
   part.encoding === "json" || part.encoding === "text";
-const BINARY = /** @type {const} */ (["int32", "int64", "uuid"]);
+
 /**
  * Returns whether the text of a part reproduces its bytes. The text of JSON lacks a leading byte
  * order mark, which is "77u/" in base64.
  */
 const isExact = (/** @type {Api.Part} */ part) =>
   isVerbatim(part) && !part.base64?.startsWith("77u/");
+
 const hasSchemaId = (/** @type {Api.Part | null | undefined} */ part) =>
   /^\d+$/.test(part?.schema?.id ?? "");
 
-/** Returns the initial text and encoding in the fields of a key or value. */
+/**
+ * Returns the initial text and encoding in the fields of a key or value. The part is undefined for
+ * a new record, and null if the original has a null key or value.
+ */
 function initialFields(/** @type {Api.Part | null | undefined} */ part) {
   if (part === undefined) return { text: "", encoding: "auto" };
   if (part === null) return { text: "", encoding: "null" };
@@ -32,12 +40,13 @@ function initialFields(/** @type {Api.Part | null | undefined} */ part) {
   const text = part.text.replace(/\r\n?/g, "\n");
   if (hasSchemaId(part)) return { text, encoding: "schema" };
   if (BINARY.some((binary) => binary === part.encoding)) return { text, encoding: part.encoding };
+  // The form offers no encoding for Protobuf without a schema id.
   if (part.encoding === "protobuf") return { text, encoding: "auto" };
   if (isVerbatim(part)) return { text, encoding: "text" };
   return { text: part.base64 ?? "", encoding: "base64" };
 }
 
-/** @type {(text: string, encoding: string, original?: Api.Part | null) => boolean} */
+/** @type {(text: string, encoding: Encoding, original?: Api.Part | null) => boolean} */
 function isUnedited(text, encoding, original) {
   const initial = initialFields(original);
   return text === initial.text && encoding === initial.encoding;
@@ -127,7 +136,8 @@ function targetPartition(fields, original) {
 
   // An edited record with the same key goes to the partition of its original, so that it replaces
   // the original even if the producer has used another partitioner.
-  return isUnedited(fields.key, fields.key_encoding, original.key) ? original.partition : null;
+  const keyEncoding = /** @type {Encoding} */ (fields.key_encoding);
+  return isUnedited(fields.key, keyEncoding, original.key) ? original.partition : null;
 }
 
 /**

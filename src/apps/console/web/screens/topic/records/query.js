@@ -34,8 +34,10 @@ function point(/** @type {string | undefined} */ text) {
  * @param {Record<string, string>} url
  */
 function partitioningKey(url) {
-  if (url.all || url.partitions || url.live || url.key_encoding) return undefined;
+  const hasChosenPartitions = url.all || url.partitions;
+  if (hasChosenPartitions || url.live || url.key_encoding) return undefined;
 
+  // The string may escape only quotes and backslashes.
   const quoted = /^key\s*==\s*("(?:[^"\\]|\\["\\])*")$/.exec(url.q ?? "")?.[1];
   if (!quoted) return undefined;
 
@@ -69,7 +71,7 @@ export function readSearch(topic, url) {
   });
 }
 
-/** Changes the search, and returns to its first page. */
+/** Changes the search, and returns to its first page. Only a change adds a history entry. */
 export const changeSearch = (/** @type {Query} */ changes) =>
   setQuery(
     { page: null, cursor: null, back: null, ...changes },
@@ -91,12 +93,24 @@ export const shareLink = (topic, { partition, offset }, { key_encoding, value_en
 export const pathText = (/** @type {Path} */ [root, ...rest]) =>
   fieldExpression(String(root), rest);
 
+/** Matches one step of a path. Exactly one of its four groups captures. */
+const PATH_STEP = new RegExp(
+  [
+    /(?:^|,)(\w+)/, // the root of a new path: value
+    /\.(\w+)/, // a name: .customer
+    /\[(\d+)]/, // an index: [0]
+    /\[("(?:[^"\\]|\\.)*")]/, // a quoted name: ["trace-id"]
+  ]
+    .map((form) => form.source)
+    .join("|"),
+  "g",
+);
+
 /** Parses the parameter `columns`, such as `value.customer.id,headers["trace-id"]`. */
 export function readColumns(text = "") {
   /** @type {Path[]} */
   const paths = [];
-  const steps = text.matchAll(/(?:^|,)(\w+)|\.(\w+)|\[(\d+)]|\[("(?:[^"\\]|\\.)*")]/g);
-  for (const [, root, name, index, quoted] of steps) {
+  for (const [, root, name, index, quoted] of text.matchAll(PATH_STEP)) {
     const path = paths.at(-1);
     if (root) paths.push([root]);
     else if (name) path?.push(name);

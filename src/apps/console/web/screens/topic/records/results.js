@@ -22,6 +22,9 @@ const OPPOSITE = /** @type {const} */ ({
 /**
  * Reads a page. With `back`, the cursor is the end of the page, and the search runs in the opposite
  * order.
+ *
+ * A request can stop before the page is full, for example if the user cancels it. `resume` then
+ * starts another request at the last cursor, whose records are added to the same page.
  * @param {import("./query.js").Search} search
  * @param {Record<string, string>} url
  */
@@ -197,6 +200,7 @@ export const MissingPartitions = ({ omissions = [] }) => omissions.map(omissionN
 
 /** @param {{count: bigint, progress: Api.SearchProgress}} props */
 function UndecodableNotice({ count, progress }) {
+  // With omissions, `MissingPartitions` already names the problems of partitions.
   const unreadable = progress.omissions.length
     ? undefined
     : progress.partitions.find(({ problem }) => problem);
@@ -306,8 +310,11 @@ function NoRecords({ page: { progress, isRunning, undecodable }, search, isFirst
 function neighbours(/** @type {Page} */ page, /** @type {number} */ number) {
   const first = { page: null, cursor: null, back: null };
   const earlier = number > 2 ? { page: number - 1, cursor: page.startCursor, back: true } : first;
+
+  // A page that is read backwards has a next page at once, but its start is known only at the end.
   const isUnfinished = page.isRunning || page.isStopped;
-  const hasPrevious = number > 1 && !(isUnfinished && page.hasNext);
+  const mayLackStart = isUnfinished && page.hasNext;
+  const hasPrevious = number > 1 && !mayLackStart;
 
   return {
     previous: hasPrevious ? earlier : null,

@@ -11,6 +11,10 @@ import { recordId } from "./navigation.js";
 import { pathText, readColumns, shareLink } from "./query.js";
 
 const CELL_LENGTH_MAX = 300;
+/** Length of the base64 text of 102 bytes, whose hexadecimal digits fill a cell. */
+const CELL_BASE64_LENGTH_MAX = 136;
+/** Matches punctuation of JSON and the following name, such as `{"id":`. */
+const JSON_SYNTAX = /([[\]{},]+ ?"[^"\\]*":)/;
 /** Number of characters that remain in front of a match that would otherwise be out of view. */
 const CONTEXT_LENGTH = 24;
 /** @type {Lookup<Api.TransactionOutcome, [Tone, string]>} */
@@ -26,7 +30,7 @@ export const hex = (/** @type {string} */ base64) =>
 
 /** Returns the text of a part, or the first of its bytes. */
 export function partText(/** @type {Api.Part} */ part) {
-  if (part.form === "base64") return hex(part.text.slice(0, 136));
+  if (part.form === "base64") return hex(part.text.slice(0, CELL_BASE64_LENGTH_MAX));
   return part.form === "json" ? withCharacters(part.text) : withSymbols(part.text);
 }
 
@@ -60,17 +64,21 @@ function Excerpt({ text, pattern }) {
  * The start of a JSON document, with only its values in the full colour.
  * @param {Parameters<typeof Excerpt>[0]} props
  */
-const JsonExcerpt = ({ text }) =>
-  text
-    .slice(0, CELL_LENGTH_MAX)
-    .split(/([[\]{},]+ ?"[^"\\]*":)/)
-    .map((piece, index) => (index % 2 ? html`<span class="record-syntax">${piece}</span>` : piece));
+function JsonExcerpt({ text }) {
+  // `split` keeps the captured separators, at the odd indexes.
+  const pieces = text.slice(0, CELL_LENGTH_MAX).split(JSON_SYNTAX);
+  return pieces.map((piece, index) => {
+    const isSyntax = index % 2 === 1;
+    return isSyntax ? html`<span class="record-syntax">${piece}</span>` : piece;
+  });
+}
 
 /** @param {{part: Api.Part | null, absent: string, pattern: RegExp | null}} props */
 function PartCell({ part, absent, pattern }) {
   const text = useMemo(() => (part ? partText(part) : ""), [part]);
   if (!part?.text) return html`<span class="unknown">${part ? "empty" : absent}</span>`;
 
+  // The mark of a match takes precedence over the colours of JSON.
   const Text = part.form === "json" && !pattern?.test(text) ? JsonExcerpt : Excerpt;
   const badge = part.problem && html`<${Badge} tone="warn" title=${part.problem}>not decoded<//>`;
   return html`${badge}
