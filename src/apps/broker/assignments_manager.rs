@@ -62,12 +62,16 @@ impl AssignmentsManager {
     /// Reports replicas that become unwritable, and those that can write again, until the future is
     /// dropped.
     ///
-    /// Three checks change whether a replica counts as writable: of the free space in each
-    /// directory, of the file descriptors of the process, and a write test of the unwritable
-    /// replicas. The replica manager signals each change, and this loop sends it to the controller.
+    /// Three checks decide whether a replica counts as writable:
+    ///
+    /// - `watch_space` checks the free space of one log directory.
+    /// - `watch_descriptors` checks the file descriptors of the process.
+    /// - `test_writes_after_pause` tests whether the unwritable replicas can write again.
+    ///
+    /// The replica manager signals each change, and this loop sends it to the controller.
     pub async fn report_unwritable(self) {
-        // Each check runs in its own task, so that a disk that hangs does not delay the reports for
-        // other disks. Dropping a set aborts its tasks.
+        // The checks that access a disk have their own tasks, so that a disk that hangs does not
+        // delay the reports for other disks. Dropping a set aborts its tasks.
         let mut write_checks = JoinSet::new();
         let mut space_checks = JoinSet::new();
         for dir in self.replicas.log_dirs().dirs() {
@@ -89,11 +93,7 @@ impl AssignmentsManager {
 
             // Keep exactly one write test scheduled while any replica is unwritable.
             if write_checks.is_empty() && self.replicas.find_unwritable() {
-                let replicas = self.replicas.clone();
-                write_checks.spawn(async move {
-                    sleep(WRITE_CHECK_INTERVAL).await;
-                    spawn_blocking(move || replicas.check_unwritable()).await
-                });
+                write_checks.spawn(test_writes_after_pause(self.replicas.clone()));
             }
         }
     }
@@ -128,6 +128,12 @@ async fn send_in_chunks(
         let send = || controller.assign_replicas_to_dirs(broker_id, chunk.to_vec());
         retry_until_accepted(send).await;
     }
+}
+
+/// Waits for one interval, and then tests whether the unwritable replicas can write again.
+async fn test_writes_after_pause(replicas: Arc<ReplicaManager>) {
+    sleep(WRITE_CHECK_INTERVAL).await;
+    let _ = spawn_blocking(move || replicas.check_unwritable()).await;
 }
 
 /// Finds a full disk before a write fails, so that the controller does not choose it for leaders

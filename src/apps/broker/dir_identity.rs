@@ -7,7 +7,7 @@
 //! *journal* in the log directories, with which it can be undone.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ottla_api::Node;
 use ottla_base::ids::METADATA_TOPIC;
@@ -51,10 +51,7 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
             return Err(config.locate(SettingError::new("node.id", why)).into());
         }
 
-        // Reject directories of a ZooKeeper-based broker in two cases. Without a metadata log, no
-        // import has run: all partitions would be unknown and be treated as strays. With a journal,
-        // an import has started but has not converted this directory.
-        if owner.is_of_zookeeper && (!metadata_log.exists() || dir.join(IMPORT_JOURNAL).exists()) {
+        if owner.is_of_zookeeper && needs_import(dir, &metadata_log) {
             return Err(BrokerError::Storage(StorageError::Directory(format!(
                 "{} belongs to a ZooKeeper-based broker (version 0 in meta.properties). Run \
                  `ottla zookeeper import` first, or again if it was interrupted",
@@ -64,6 +61,15 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     }
 
     Ok(())
+}
+
+/// Returns whether a directory with the `meta.properties` of a ZooKeeper-based broker still needs
+/// an import.
+///
+/// Without a metadata log, no import has run, so all partitions would be treated as strays. With a
+/// journal, an import has started but has not converted this directory.
+fn needs_import(dir: &Path, metadata_log: &Path) -> bool {
+    !metadata_log.exists() || dir.join(IMPORT_JOURNAL).exists()
 }
 
 /// Loads the partitions of a broker, if [`check_known_to_cluster`] passes. Returns the broker epoch
@@ -78,8 +84,15 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     check_known_to_cluster(config, image, |ids| node.controller.has_deleted_any(ids))?;
 
     node.replicas.load(image)?;
-    let dirs = node.replicas.log_dirs();
     super::transaction_recovery::schedule(node, image);
+
+    Ok(epoch_for_registration(node, image))
+}
+
+/// Returns the broker epoch of the previous process, or -1 if the loaded logs may lack records.
+fn epoch_for_registration(node: &Node, image: &Image) -> i64 {
+    let config = &node.config;
+    let dirs = node.replicas.log_dirs();
 
     // With its previous epoch, the broker would stay among the eligible leader replicas (KIP-966),
     // and could be elected for a partition whose records it has lost.
@@ -88,7 +101,7 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
             %partition,
             "log of an eligible replica is missing or too short; reporting an unclean shutdown"
         );
-        return Ok(NO_BROKER_EPOCH);
+        return NO_BROKER_EPOCH;
     }
 
     // The epoch is known only if the directories have all writes of the previous process. After an
@@ -101,7 +114,7 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
         );
     }
 
-    Ok(epoch)
+    epoch
 }
 
 /// Makes an import from ZooKeeper final, by deleting the journal that allows to undo it. An undo is
@@ -118,10 +131,8 @@ fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageErro
             continue;
         };
 
-        // `image.offset` is that of the last record, so the log ends one offset later. An invalid
-        // journal yields `None`, which is less than any `Some` and passes the check.
-        let journal: serde_json::Value = serde_json::from_slice(&journal).unwrap_or_default();
-        if journal["metadata_offset"].as_i64() > Some(image.offset + 1) {
+        let log_end_offset = image.offset + 1;
+        if export_start_offset(&journal).is_some_and(|offset| offset > log_end_offset) {
             return Err(StorageError::Directory(format!(
                 "the controllers have imported an older export from ZooKeeper than this broker \
                  ({}). Stop all nodes, move their {METADATA_TOPIC}-0 away, undo the import, and \
@@ -135,6 +146,13 @@ fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageErro
         disk.sync_dir(dir)?;
     }
     Ok(())
+}
+
+/// Returns the offset at which the metadata log of the imported export starts, or `None` if the
+/// journal is invalid.
+fn export_start_offset(journal: &[u8]) -> Option<i64> {
+    let journal: serde_json::Value = serde_json::from_slice(journal).ok()?;
+    journal["metadata_offset"].as_i64()
 }
 
 /// Fails if the controllers seem to have lost their metadata (decision 14). Blocks.

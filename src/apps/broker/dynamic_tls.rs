@@ -15,67 +15,68 @@ use ottla_peers::Security;
 use ottla_replica::log_config::effective;
 use tracing::error;
 
+use super::BrokerError;
 use super::peer_settings::{self, PeerSettingsResult};
 
 /// Updates the TLS settings for connections through one listener when the settings of this node
 /// change.
 pub(super) struct DynamicTls {
-    static_config: EffectiveConfig,
-    /// The configuration that the node started with. An update takes only the TLS settings from the
-    /// metadata, and all other settings from here.
-    startup_config: OnceLock<Arc<BrokerConfig>>,
-    /// Selects the connection settings for the controllers, or those for the brokers.
-    link: fn(&BrokerConfig) -> Result<PeerConnectionSettings, SettingError>,
-    /// `None` if this node cannot connect to other nodes.
+    /// The configuration file, without any dynamic configs.
+    file_config: EffectiveConfig,
+    destination: Destination,
+    /// The security state of the connections. `None` if this node cannot connect to other nodes.
     security: Option<Arc<Security>>,
     has_applied_image: bool,
 }
 
+/// The nodes to which the connections lead.
+enum Destination {
+    /// All settings except those of TLS come from the configuration file.
+    Controllers,
+    /// The dynamic SASL settings apply too, but only with the values that they had at startup.
+    Brokers {
+        /// The configuration file with these values. The first update sets it from its image.
+        startup_config: OnceLock<Arc<BrokerConfig>>,
+    },
+}
+
 impl DynamicTls {
     pub fn to_controllers(config: &Arc<BrokerConfig>, settings: &PeerSettingsResult) -> Self {
+        Self::new(Destination::Controllers, config, settings)
+    }
+
+    pub fn to_brokers(config: &Arc<BrokerConfig>, settings: &PeerSettingsResult) -> Self {
+        let startup_config = OnceLock::new();
+        Self::new(Destination::Brokers { startup_config }, config, settings)
+    }
+
+    fn new(
+        destination: Destination,
+        config: &Arc<BrokerConfig>,
+        settings: &PeerSettingsResult,
+    ) -> Self {
+        let settings = settings.as_ref().ok();
         Self {
-            static_config: EffectiveConfig::of_file(config.clone()),
-            startup_config: OnceLock::from(config.clone()),
-            link: BrokerConfig::controller_link,
-            security: settings
-                .as_ref()
-                .ok()
-                .map(|settings| settings.security.clone()),
+            file_config: EffectiveConfig::of_file(config.clone()),
+            destination,
+            security: settings.map(|settings| settings.security.clone()),
             has_applied_image: false,
         }
     }
 
-    pub fn to_brokers(config: &Arc<BrokerConfig>, settings: &PeerSettingsResult) -> Self {
-        Self {
-            // Connections to brokers also use the dynamic login settings, which take effect only at
-            // a start. The first call of `update` reads them from its image and fills this in.
-            startup_config: OnceLock::new(),
-            link: BrokerConfig::broker_link,
-            ..Self::to_controllers(config, settings)
-        }
-    }
-
-    /// Makes new connections use the settings in `image`.
+    /// Makes new connections use the TLS settings in `image`.
     pub fn update(&self, image: &Image) {
-        let Some(security) = self.security.as_ref().filter(|security| security.has_tls()) else {
+        let Some(security) = &self.security else {
             return;
         };
+        if !security.has_tls() {
+            return;
+        }
 
-        let dynamic = effective(&self.static_config, image);
-        // `of_logins` returns the configuration of the file with the dynamic SASL settings. If
-        // those are invalid, the file alone applies.
-        let startup_config = self.startup_config.get_or_init(|| {
-            dynamic
-                .of_logins()
-                .unwrap_or_else(|_| self.static_config.node().clone())
-        });
-        let link = startup_config
-            .with_dynamic_tls(&dynamic)
-            .and_then(|config| (self.link)(&config));
-
-        match link {
-            Ok(link) => {
-                if let Some(tls) = link.tls {
+        let dynamic = effective(&self.file_config, image);
+        match self.connection_settings(&dynamic) {
+            Ok(settings) => {
+                if let Some(tls) = settings.tls {
                     security.update_tls(tls);
                 }
             }
@@ -83,6 +84,26 @@ impl DynamicTls {
                 listener = security.listener,
                 "keeping the previous key and trust stores for connections to other nodes: {why}"
             ),
+        }
+    }
+
+    /// Combines the TLS settings of `dynamic` with the other settings that the node started with.
+    fn connection_settings(
+        &self,
+        dynamic: &EffectiveConfig,
+    ) -> Result<PeerConnectionSettings, SettingError> {
+        let file = self.file_config.node();
+        match &self.destination {
+            Destination::Controllers => file.with_dynamic_tls(dynamic)?.controller_link(),
+            Destination::Brokers { startup_config } => {
+                // If the dynamic SASL settings are invalid, the file alone applies.
+                let startup_config = startup_config.get_or_init(|| {
+                    dynamic
+                        .validated_start_config()
+                        .unwrap_or_else(|_| file.clone())
+                });
+                startup_config.with_dynamic_tls(dynamic)?.broker_link()
+            }
         }
     }
 }
@@ -107,19 +128,25 @@ impl Subscriber for DynamicTls {
 pub(super) fn open_to_brokers(
     config: &Arc<BrokerConfig>,
     dynamic: &EffectiveConfig,
-) -> Result<PeerSettingsResult, SettingError> {
-    let with_dynamic_stores = config
-        .with_dynamic_tls(dynamic)
-        .and_then(|config| peer_settings::to_brokers(&Arc::new(config)));
-    // `Ok(Ok(_))` means that the settings are usable. The outer error would prevent the start. With
-    // the inner one, the node would start but could not connect to other brokers.
-    if matches!(with_dynamic_stores, Ok(Ok(_))) {
+) -> Result<PeerSettingsResult, BrokerError> {
+    let with_dynamic_stores = match config.with_dynamic_tls(dynamic) {
+        Ok(dynamic_config) => peer_settings::to_brokers(&Arc::new(dynamic_config)),
+        Err(error) => Err(BrokerError::Setting(error)),
+    };
+    if can_connect(&with_dynamic_stores) {
         return with_dynamic_stores;
     }
 
-    // If both attempts fail, report the error of the dynamic stores.
-    match peer_settings::to_brokers(config) {
-        Ok(Ok(settings)) => Ok(Ok(settings)),
-        _ => with_dynamic_stores,
+    let with_file_stores = peer_settings::to_brokers(config);
+    if can_connect(&with_file_stores) {
+        return with_file_stores;
     }
+
+    // Both attempts have failed. Report the error of the dynamic stores.
+    with_dynamic_stores
+}
+
+/// Returns whether the node can start with these settings, and can then connect to other brokers.
+fn can_connect(opened: &Result<PeerSettingsResult, BrokerError>) -> bool {
+    opened.as_ref().is_ok_and(|settings| settings.is_ok())
 }

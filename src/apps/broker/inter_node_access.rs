@@ -32,48 +32,41 @@ pub(super) fn check(
 ) {
     add_certificate_warnings(config, tls, preflight);
 
-    // The outgoing connections that this node needs, each with the key that sets its SASL
-    // mechanism.
-    let topology = Topology::of(config, stored);
-    let mut links = Vec::new();
-    if topology.connects_to_controllers {
-        links.push((
-            config.controller_link(),
-            keys::SASL_MECHANISM_CONTROLLER_PROTOCOL,
-        ));
-    }
-    if topology.connects_to_brokers {
-        links.push((
-            config.broker_link(),
-            keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL,
-        ));
-    }
-
     // The checks of ACLs and SCRAM passwords need the metadata of the cluster. A newly formatted
     // node has only its bootstrap records. On an initial voter, these become the metadata of the
     // cluster. On any other node they say nothing about the cluster, so they are not used.
-    let stored = stored.filter(|stored| topology.is_voter || !stored.is_new);
+    let topology = Topology::of(config, stored);
+    let cluster_metadata = stored.filter(|stored| topology.is_voter || !stored.is_new);
 
-    for (link, mechanism_key) in links {
-        match link {
-            Ok(settings) => {
-                preflight.warnings.extend(missing_identity(&settings));
-                let link = Link {
-                    config,
-                    stored,
-                    tls,
-                    settings: &settings,
-                };
-                link.report_unverified(preflight);
-                preflight.problems.extend(link.problems());
-            }
+    for connection in topology.outgoing_connections(config) {
+        let settings = match connection.settings {
+            Ok(settings) => settings,
             Err(error) => {
-                let mechanism = SaslMechanism::from_name(&config.get(mechanism_key));
-                let cause = mechanism.map_or(ProblemCause::Other, login_cause);
+                let cause = connection
+                    .mechanism
+                    .map_or(ProblemCause::Other, login_cause);
                 preflight.problems.push(problem(config, error, cause));
+                continue;
             }
-        }
+        };
+        preflight.warnings.extend(missing_identity(&settings));
+
+        let link = Link {
+            config,
+            stored: cluster_metadata,
+            tls,
+            settings: &settings,
+        };
+        link.report_unverified(preflight);
+        preflight.problems.extend(link.problems());
     }
+}
+
+/// The configuration of the connections to the controllers, or of those to the brokers.
+struct OutgoingConnection {
+    settings: Result<PeerConnectionSettings, SettingError>,
+    /// The configured SASL mechanism, which is available even if `settings` is an error.
+    mechanism: Option<SaslMechanism>,
 }
 
 /// The place of this node in its cluster, as far as its settings and its disk show it.
@@ -99,6 +92,26 @@ impl Topology {
             connects_to_controllers: has_other_controllers,
             connects_to_brokers: config.is_broker && may_have_other_brokers,
         }
+    }
+
+    /// Returns the connections to other nodes that this node needs.
+    fn outgoing_connections(&self, config: &BrokerConfig) -> Vec<OutgoingConnection> {
+        let mut connections = Vec::new();
+        if self.connects_to_controllers {
+            let mechanism = config.get(keys::SASL_MECHANISM_CONTROLLER_PROTOCOL);
+            connections.push(OutgoingConnection {
+                settings: config.controller_link(),
+                mechanism: SaslMechanism::from_name(&mechanism),
+            });
+        }
+        if self.connects_to_brokers {
+            let mechanism = config.get(keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL);
+            connections.push(OutgoingConnection {
+                settings: config.broker_link(),
+                mechanism: SaslMechanism::from_name(&mechanism),
+            });
+        }
+        connections
     }
 }
 
@@ -289,15 +302,17 @@ impl Link<'_> {
         let Credentials::Password { user, password } = &login.credentials else {
             return Ok(());
         };
-        let checked = if login.mechanism != SaslMechanism::Plain {
-            self.check_scram_password(listener, login.mechanism, user, password)
-        } else if sasl.plain_users.contains(&(user.clone(), password.clone())) {
-            Ok(())
-        } else {
-            Err(format!(
+        let checked = match login.mechanism {
+            SaslMechanism::Plain
+                if sasl.plain_users.contains(&(user.clone(), password.clone())) =>
+            {
+                Ok(())
+            }
+            SaslMechanism::Plain => Err(format!(
                 "the nodes log in to listener {name} as {user}, but it has no such user with this \
                  password; add user_{user}=\"...\" here"
-            ))
+            )),
+            scram => self.check_scram_password(listener, scram, user, password),
         };
 
         checked.map_err(|why| {

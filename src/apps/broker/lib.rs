@@ -12,10 +12,9 @@
 //! it requires the other controllers. A node without the broker role has only the metadata log and
 //! no broker registration. The components of the broker role are in `broker_role`.
 //!
-//! An *image* is the cluster metadata at one offset of the metadata log, and a *delta* lists what
-//! has changed since the previous image. The *publisher* passes both to a chain of *subscribers*,
-//! one for each component. The *effective* configuration is that of the file, overridden by the
-//! dynamic configs in an image.
+//! An *image* is the cluster metadata at one offset of the metadata log; `subscribers` passes each
+//! new image to the components. The *effective* configuration is that of the file, overridden by
+//! the dynamic configs in an image.
 
 mod alter_partition_manager;
 mod assembly;
@@ -32,6 +31,7 @@ mod initial_topics;
 mod inter_node_access;
 mod ip_quotas;
 mod listening;
+mod log_dir_set;
 mod machine;
 mod metadata;
 mod net_limits;
@@ -39,13 +39,13 @@ mod peer_settings;
 mod preflight;
 mod readiness;
 mod releases;
+mod subscribers;
 mod test_controls;
 mod tiering;
 mod transaction_recovery;
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use self::machine::configure_allocator;
@@ -60,28 +60,25 @@ use ottla_base::{Clock, Uuid};
 use ottla_config::{BrokerConfig, EffectiveConfig, Key, Listener, SettingError, Settings, keys};
 use ottla_credentials::TlsListeners;
 use ottla_kraft::controller_loop;
-use ottla_kraft::format::meta_copy;
 use ottla_kraft::lifecycle::Identity;
-use ottla_kraft::metadata_publisher::membership::{Membership, subscribe_after_registration};
-use ottla_kraft::metadata_publisher::{Publisher, Subscriber};
+use ottla_kraft::metadata_publisher::membership::Membership;
 use ottla_kraft::observer::ObserverError;
 pub use ottla_metadata::controller::CreateTopic;
-use ottla_metadata::image::{ConfigKind, ConfigResource, Endpoint};
-use ottla_metadata::{Delta, Image, Problem};
+use ottla_metadata::image::Endpoint;
+use ottla_metadata::{Image, Problem};
 pub use ottla_monitoring::{NodeState, NodeStatus};
-use ottla_net::{ConnectionCounts, Server};
+use ottla_net::Server;
 use ottla_replica::ReplicaManager;
 use ottla_replica::log_config::effective;
 use ottla_replica::log_manager::LogManager;
-use ottla_storage::dirs::ClusterIdentity;
-use ottla_storage::{LogDirs, StorageError};
+use ottla_storage::StorageError;
 use ottla_tasks::{critical, spawn_blocking};
 use ottla_tier::TierTasks;
 use ottla_wire::service::Service;
 use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinHandle};
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use self::assembly::{ListenerSecurity, assemble, replicate};
 use self::broker_role::{BrokerRole, Joining};
@@ -89,13 +86,12 @@ use self::dynamic_tls::{DynamicTls, open_to_brokers};
 pub use self::environment::{Environment, ServiceWrapper};
 use self::http_sites::HttpSites;
 pub use self::http_sites::{Console, ConsoleSources, OpenConsole};
-use self::ip_quotas::IpQuotas;
 pub use self::listening::Listening;
 use self::listening::not_listening;
+use self::log_dir_set::LogDirSet;
 use self::peer_settings::{PeerSettingsResult, to_controllers};
 pub use self::preflight::{Preflight, PreflightProblem, ProblemCause};
 pub use self::readiness::open_probes;
-use crate::assignments_manager::AssignmentsManager;
 
 /// Reason why a node does not start. The message tells the operator what to check.
 #[derive(Debug, Error)]
@@ -158,21 +154,19 @@ pub struct Broker {
 /// Creates the runtime for a node. It has one thread more than there are cores, because a log
 /// directory whose disk hangs may block as many threads as there are cores.
 pub fn threads() -> io::Result<tokio::runtime::Runtime> {
+    /// Tokio's default number of blocking threads.
+    const DISK_IO_THREADS: usize = 512;
+    /// CPU-heavy work also runs on blocking threads, and gets additional ones so that it does not
+    /// delay disk I/O. Semaphores limit it to three threads per core for requests, one for TLS, and
+    /// one for tiered storage.
+    const CPU_THREADS_PER_CORE: usize = 5;
+
     let cores = cores();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(cores + 1)
-        // CPU-heavy work runs on blocking threads, and must first acquire a semaphore permit. So
-        // that such work leaves Tokio's default of 512 threads to disk I/O, add five for each core:
-        // three for the permits of requests, one for the permit of TLS, and one for tiered storage.
-        .max_blocking_threads(512 + 5 * cores)
+        .max_blocking_threads(DISK_IO_THREADS + CPU_THREADS_PER_CORE * cores)
         .enable_all()
         .build()
-}
-
-/// The log directories of a node. `metadata` is set if `metadata.log.dir` is not one of `log.dirs`.
-struct LogDirSet {
-    data: Arc<LogDirs>,
-    metadata: Option<Arc<LogDirs>>,
 }
 
 impl Broker {
@@ -209,16 +203,18 @@ impl Broker {
         let clock = environment.clock.clone();
         let Listening { mut server, bound } = listening;
 
+        // Open the metadata log first, because its dynamic configs affect the security settings.
         let log_dirs = open_log_dirs(&config, &environment).await?;
-        let opened = open_metadata(&config, &bound, &log_dirs, &clock).await?;
-        let source = opened.source;
-        let controller = opened.controller;
-        let endpoints = opened.broker_endpoints;
+        let metadata::Opened {
+            source,
+            controller,
+            newest_image,
+            controller_tls,
+            broker_endpoints,
+        } = open_metadata(&config, &bound, &log_dirs, &clock).await?;
+        let (security, peers) = open_listener_security(&config, newest_image, &clock).await?;
 
-        // `brokers` holds the settings for connections to other brokers, or the reason why this
-        // node has none.
-        let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
-
+        // Create the components that handle requests.
         let static_config = EffectiveConfig::of_file(config.clone());
         let replicas = ReplicaManager::new(static_config, log_dirs.data.clone(), clock.clone());
         let node = assemble(
@@ -227,7 +223,7 @@ impl Broker {
             &log_dirs,
             replicas,
             &controller,
-            &brokers,
+            &peers,
             security,
         );
         let service = environment.service(Arc::new(Dispatch::new(node.clone())));
@@ -237,29 +233,25 @@ impl Broker {
         let serve_controllers = || serve(&mut server, &node, &service, is_controller_listener);
         let source = source.join(runtime.clone(), serve_controllers).await?;
 
+        // Recover the logs of the partitions, and start to replicate them.
         let image = source.image();
-        let tier = tiering::start(&node, &image, &brokers).await?;
-        let recovery = spawn_blocking({
-            let node = node.clone();
-            move || dir_identity::load_partitions(&node, &image)
-        });
-        // The two errors are a panic of the task and a failure of the recovery.
-        let previous_epoch = environment.status.during_recovery(recovery).await??;
-        let replication = replicate(&node, &config, &controller, &brokers);
+        let tier = tiering::start(&node, &image, &peers).await?;
+        let previous_epoch = recover_logs(&node, image, &environment).await?;
+        let replication = replicate(&node, &config, &controller, &peers);
 
+        // Deliver the metadata to the components.
         let (applied_sender, metadata_applied) = oneshot::channel();
-        // The membership identifies the registration of this process in the metadata, as opposed to
-        // that of an earlier process with the same broker id.
-        let membership = config.is_broker.then(|| Membership {
-            broker_id: config.node_id,
-            incarnation_id: Uuid::new_v4(),
-        });
-        let tls = [
-            opened.controller_tls,
-            DynamicTls::to_brokers(&config, &brokers),
-        ];
-        let publisher = publisher(&node, membership, server.admission(), tls, applied_sender)
-            .then(tiering::subscriber(&tier, membership));
+        let membership = new_membership(&config);
+        let broker_tls = DynamicTls::to_brokers(&config, &peers);
+        let publisher = subscribers::publisher(
+            &node,
+            membership,
+            server.admission(),
+            controller_tls,
+            broker_tls,
+            applied_sender,
+        );
+        let publisher = publisher.then(tiering::subscriber(&tier, membership));
         let metadata_thread = source.start(publisher, runtime).await?;
 
         // A broker applies the metadata only after it has registered, which happens in
@@ -267,7 +259,13 @@ impl Broker {
         // metadata here.
         let joining = match membership {
             Some(membership) => Some(Joining {
-                identity: registration(&config, endpoints, &log_dirs, membership, previous_epoch),
+                identity: registration(
+                    &config,
+                    broker_endpoints,
+                    &log_dirs,
+                    membership,
+                    previous_epoch,
+                ),
                 replication,
                 metadata_applied,
             }),
@@ -282,7 +280,7 @@ impl Broker {
         Ok(Self {
             node,
             service,
-            brokers,
+            brokers: peers,
             server,
             bound,
             log_dirs,
@@ -417,6 +415,7 @@ impl Broker {
             manager.stop().await;
         }
 
+        // The metadata thread must have ended before its log is closed.
         let log_dirs = self.log_dirs;
         let metadata_thread = self.metadata_thread;
         let closed = spawn_blocking(move || {
@@ -433,100 +432,6 @@ impl Broker {
             }
         }
     }
-}
-
-impl LogDirSet {
-    /// Checks, locks and opens the directories, without loading their logs. Blocks.
-    fn open(config: &BrokerConfig, environment: &Environment) -> Result<Self, BrokerError> {
-        preflight::check_before_writing(config)?;
-
-        let disk = |path: &PathBuf| environment.disk(path);
-        let metadata_dir = &config.metadata_log_dir;
-
-        // Sort the metadata log directory first, because the metadata log is opened in the first
-        // directory of a `LogDirs`.
-        let (mut paths, other_paths): (Vec<PathBuf>, Vec<PathBuf>) = config
-            .log_dirs
-            .iter()
-            .cloned()
-            .partition(|dir| dir == metadata_dir);
-        let is_metadata_separate = paths.is_empty();
-        paths.extend(other_paths);
-
-        // A node can run with failed data directories, but not without its metadata log.
-        let required_dir = (!is_metadata_separate).then_some(metadata_dir.as_path());
-        let data = LogDirs::open_available(&paths, required_dir, disk)?;
-        data.check_metadata_location(metadata_dir)?;
-        let identity = cluster_identity(&data, config)?;
-
-        let metadata = if is_metadata_separate {
-            let paths = std::slice::from_ref(metadata_dir);
-            let shared_disk = |path: &PathBuf| data.share_descriptors_with(disk(path));
-            Some(Arc::new(LogDirs::open_on(
-                paths,
-                Some(&identity),
-                shared_disk,
-            )?))
-        } else {
-            None
-        };
-
-        // Keep a copy of each `meta.properties`, from which an operator can restore a damaged file.
-        for dir in data.dirs().iter().filter(|dir| !dir.is_offline()) {
-            meta_copy::save(dir.path());
-        }
-        meta_copy::save(metadata_dir);
-
-        Ok(Self {
-            data: Arc::new(data),
-            metadata,
-        })
-    }
-
-    /// Returns the directories whose first one contains the metadata log.
-    fn metadata(&self) -> &Arc<LogDirs> {
-        self.metadata.as_ref().unwrap_or(&self.data)
-    }
-
-    /// Starts a log manager for the metadata log. Returns `None` if that log is in one of the data
-    /// directories of a broker, because the broker role starts a log manager for those.
-    fn manage_metadata(&self, config: &BrokerConfig, clock: Arc<dyn Clock>) -> Option<LogManager> {
-        let is_separate = self.metadata.is_some() || !config.is_broker;
-        is_separate.then(|| LogManager::spawn_deferred_io(self.metadata().clone(), clock))
-    }
-
-    /// Closes the log directories cleanly. If `broker_epoch` is `None`, the logs were never loaded,
-    /// so the directories are left unchanged.
-    fn close(&self, broker_epoch: Option<i64>) -> Result<(), BrokerError> {
-        for dirs in std::iter::once(&self.data).chain(&self.metadata) {
-            match broker_epoch {
-                Some(epoch) => dirs.close_cleanly(epoch)?,
-                None => dirs.leave(),
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Returns the cluster and node identity of the log directories, which must match this node.
-fn cluster_identity(dirs: &LogDirs, config: &BrokerConfig) -> Result<ClusterIdentity, BrokerError> {
-    let Some(first) = dirs.dirs().first() else {
-        return Err(BrokerError::Unsupported(
-            "log.dirs must contain a directory".to_owned(),
-        ));
-    };
-
-    let identity = first.identity().clone();
-    if identity.node_id != config.node_id {
-        return Err(BrokerError::Unsupported(format!(
-            "node.id is {}, but {} belongs to node {} (meta.properties)",
-            config.node_id,
-            first.path().display(),
-            identity.node_id
-        )));
-    }
-
-    Ok(identity)
 }
 
 /// Opens the ports of the listeners that `which` selects and that are not open yet.
@@ -575,7 +480,8 @@ async fn open_metadata(
 }
 
 /// Loads the TLS and SASL settings of the listeners from the effective configuration, because
-/// dynamic settings may override the file.
+/// dynamic settings may override the file. Also returns the settings for connections to other
+/// brokers, or the reason why this node has none.
 async fn open_listener_security(
     config: &Arc<BrokerConfig>,
     image: Arc<Image>,
@@ -586,11 +492,9 @@ async fn open_listener_security(
 
     spawn_blocking(move || {
         let effective_config = effective(&EffectiveConfig::of_file(config.clone()), &image);
-        let login_config = effective_config.of_logins().map_err(|mut error| {
-            error.problem += ". Delete the dynamic value with kafka-configs.sh, or override it in \
-                          the file with the prefix of each listener";
-            error
-        })?;
+        let login_config = effective_config
+            .validated_start_config()
+            .map_err(with_dynamic_value_advice)?;
         if let Some(why) = effective_config.ignored_inter_broker_mechanism() {
             error!(
                 "ignored the dynamic sasl.mechanism.inter.broker.protocol, using that of the \
@@ -607,127 +511,32 @@ async fn open_listener_security(
     .await?
 }
 
-/// Builds the chain of subscribers that receive each metadata change, in this order: the TLS
-/// settings for connections to other nodes, the replicas, the listeners, the request handlers, and
-/// on a broker the coordinators.
-///
-/// A subscriber in `subscribe_after_registration` receives nothing until the metadata contains the
-/// registration of this process. A controller-only node has no `membership`, and does not wait.
-///
-/// `metadata_applied` is signalled when all earlier subscribers have applied their first image.
-/// Requests can then be authorized, and the replicas know their leaders.
-fn publisher(
+/// Adds the remedy to the error for an invalid dynamic setting, which is not in the file.
+fn with_dynamic_value_advice(mut error: SettingError) -> SettingError {
+    error.problem += ". Delete the dynamic value with kafka-configs.sh, or override it in the \
+                      file with the prefix of each listener";
+    error
+}
+
+/// Loads the logs of the partitions. Returns the broker epoch of the previous process, or -1 if
+/// records may have been lost since.
+async fn recover_logs(
     node: &Arc<Node>,
-    membership: Option<Membership>,
-    connections: ConnectionCounts,
-    [controller_tls, broker_tls]: [DynamicTls; 2],
-    metadata_applied: oneshot::Sender<()>,
-) -> Publisher {
-    let ip_quotas = IpQuotas {
-        connections: connections.clone(),
-        runtime: tokio::runtime::Handle::current(),
-    };
-    let listeners = listener_subscriber(node, connections);
-    let request_handlers = {
-        let node = node.clone();
-        move |image: &Arc<Image>, delta: &Delta| node.apply(image, delta)
-    };
-    let replicas = node.replicas.clone();
-
-    let publisher = Publisher::default()
-        .retrying(move || replicas.partitions_to_retry())
-        .then(controller_tls)
-        .then(broker_tls)
-        .then(subscribe_after_registration(
-            membership,
-            replica_subscriber(node),
-        ))
-        .then(subscribe_after_registration(membership, listeners))
-        .then(ip_quotas)
-        .then(request_handlers)
-        .then(subscribe_after_registration(
-            membership,
-            signal_once(metadata_applied),
-        ));
-
-    match membership {
-        Some(_) => publisher.then(subscribe_after_registration(
-            membership,
-            coordinator_subscriber(node),
-        )),
-        None => publisher,
-    }
-}
-
-/// Returns the subscriber that updates the replica manager. A controller-only node has no replicas
-/// and applies only the dynamic configs.
-fn replica_subscriber(node: &Arc<Node>) -> impl Subscriber + use<> {
+    image: Arc<Image>,
+    environment: &Environment,
+) -> Result<i64, BrokerError> {
     let node = node.clone();
-    move |image: &Arc<Image>, delta: &Delta| {
-        if node.config.is_broker {
-            node.replicas.apply(image, delta)
-        } else {
-            node.replicas.apply_configs(image, delta)
-        }
-    }
+    let recovery = spawn_blocking(move || dir_identity::load_partitions(&node, &image));
+    environment.status.during_recovery(recovery).await?
 }
 
-/// Returns the subscriber that applies dynamic broker configs to the connection limits and the TLS
-/// settings of the listeners. It reads the configs from the replica manager, so it must run after
-/// `replica_subscriber`.
-fn listener_subscriber(node: &Arc<Node>, connections: ConnectionCounts) -> impl Subscriber + use<> {
-    let node = node.clone();
-    let mut limits = net_limits::ConnectionLimits::default();
-
-    move |_: &Arc<Image>, delta: &Delta| {
-        let is_broker_config = |resource: &ConfigResource| resource.kind == ConfigKind::Broker;
-        if !delta.configs.iter().any(is_broker_config) {
-            return;
-        }
-
-        let config = node.replicas.config();
-        for key in config.ignored_keys() {
-            error!(
-                key,
-                "ignored an invalid dynamic setting; change or delete it"
-            );
-        }
-        for key in config.keys_without_effect() {
-            warn!(
-                key,
-                "dynamic setting has no effect; set it in the configuration file"
-            );
-        }
-
-        connections.set_admission(&limits.admission(config.as_ref()));
-        node.tls.apply(&config);
-    }
-}
-
-/// Returns a subscriber that signals `sender` at its first metadata change.
-fn signal_once(sender: oneshot::Sender<()>) -> impl Subscriber {
-    let mut sender = Some(sender);
-    move |_: &Arc<Image>, _: &Delta| {
-        if let Some(sender) = sender.take() {
-            // The receiver may be gone if the startup was aborted.
-            let _ = sender.send(());
-        }
-    }
-}
-
-/// Returns the subscriber that loads the coordinator state of the partitions that this broker
-/// leads, and reports the log directories of new replicas to the controller.
-fn coordinator_subscriber(node: &Arc<Node>) -> impl Subscriber + use<> {
-    let mut dir_assignments = AssignmentsManager::new(node);
-    let node = node.clone();
-
-    move |image: &Arc<Image>, delta: &Delta| {
-        let replicas = &node.replicas;
-        node.groups.apply(image, delta, replicas);
-        node.transactions.apply(image, delta, replicas);
-        node.share_persister.local.apply(image, delta, replicas);
-        dir_assignments.apply(image, delta);
-    }
+/// Returns the ids that distinguish the registration of this process from that of an earlier one
+/// with the same broker id. Returns `None` on a controller-only node, which does not register.
+fn new_membership(config: &BrokerConfig) -> Option<Membership> {
+    config.is_broker.then(|| Membership {
+        broker_id: config.node_id,
+        incarnation_id: Uuid::new_v4(),
+    })
 }
 
 /// Reloads TLS keys whose files or settings change.

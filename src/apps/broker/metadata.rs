@@ -1,8 +1,17 @@
 //! Source of a node's metadata: a controller in this process, or controllers on other nodes.
 //!
-//! Startup calls `open`, `Source::join` and `Source::start`, in this order. `join` turns a
-//! `Source::Voter` into a `Source::Joined`, and leaves the other variants unchanged. An *image* is
-//! the cluster metadata at one offset of the metadata log.
+//! Startup has three steps. `open` reads the metadata log, `Source::join` waits until the metadata
+//! of the cluster is known, and `Source::start` begins to deliver changes to the components. Only a
+//! controller with other nodes has work to do in the second step:
+//!
+//! ```text
+//! node                          after open     after join
+//! only node of its cluster      SingleNode     SingleNode
+//! controller with other nodes   Voter          JoinedVoter
+//! broker without a controller   Observer       Observer
+//! ```
+//!
+//! An *image* is the cluster metadata at one offset of the metadata log.
 //!
 //! In this file, `controllers` holds the settings for connections to the controllers. If it is an
 //! error, this node cannot connect to any, and must be the only controller itself.
@@ -34,13 +43,20 @@ use super::peer_settings::PeerSettingsResult;
 /// A component that has read the metadata log and continues to follow it.
 pub(super) enum Source {
     /// Only controller of a cluster without other brokers.
-    Controller(Box<ControllerLoop>),
+    SingleNode(Box<ControllerLoop>),
     /// Controller of a cluster with other nodes. It must run before this node has recovered its
     /// logs, because the other nodes need it. With several voters, the metadata is known only after
     /// a leader is elected.
-    Voter(Box<ControllerLoop>, ControllerHandle),
-    /// Running controller that has caught up with the metadata log.
-    Joined(JoinHandle<()>, ControllerHandle, Arc<Image>),
+    Voter {
+        controller: Box<ControllerLoop>,
+        handle: ControllerHandle,
+    },
+    /// A `Voter` that runs on its thread, and has caught up with the metadata log.
+    JoinedVoter {
+        thread: JoinHandle<()>,
+        handle: ControllerHandle,
+        image: Arc<Image>,
+    },
     /// Broker without the controller role, which fetches the metadata log from the quorum.
     Observer(Box<Observer>),
 }
@@ -49,8 +65,8 @@ impl Source {
     /// Returns the cluster metadata, as far as it is known.
     pub fn image(&self) -> Arc<Image> {
         match self {
-            Self::Controller(controller) | Self::Voter(controller, _) => controller.image(),
-            Self::Joined(_, _, image) => image.clone(),
+            Self::SingleNode(controller) | Self::Voter { controller, .. } => controller.image(),
+            Self::JoinedVoter { image, .. } => image.clone(),
             Self::Observer(observer) => observer.image(),
         }
     }
@@ -63,7 +79,7 @@ impl Source {
         runtime: Handle,
         serve_controllers: impl FnOnce() -> Result<(), BrokerError>,
     ) -> Result<Self, BrokerError> {
-        let Self::Voter(controller, handle) = self else {
+        let Self::Voter { controller, handle } = self else {
             return Ok(self);
         };
 
@@ -74,7 +90,11 @@ impl Source {
         }
 
         match handle.caught_up().await {
-            Some(image) => Ok(Self::Joined(thread, handle, image)),
+            Some(image) => Ok(Self::JoinedVoter {
+                thread,
+                handle,
+                image,
+            }),
             None => Err(BrokerError::Unsupported(
                 "the controller stopped during startup; see the log".to_owned(),
             )),
@@ -89,10 +109,10 @@ impl Source {
         runtime: Handle,
     ) -> std::io::Result<JoinHandle<()>> {
         match self {
-            Self::Controller(controller) | Self::Voter(controller, _) => {
+            Self::SingleNode(controller) | Self::Voter { controller, .. } => {
                 controller.start(publisher, runtime)
             }
-            Self::Joined(thread, handle, _) => {
+            Self::JoinedVoter { thread, handle, .. } => {
                 handle.publish_to(publisher).await;
                 Ok(thread)
             }
@@ -108,7 +128,7 @@ pub(super) struct Opened {
     /// Newest metadata on this node, possibly uncommitted. It supplies the dynamic security
     /// settings, which a controller needs to connect to the quorum before it knows which records
     /// are committed.
-    pub newest: Arc<Image>,
+    pub newest_image: Arc<Image>,
     pub controller_tls: DynamicTls,
     pub broker_endpoints: Vec<Endpoint>,
 }
@@ -143,21 +163,21 @@ pub(super) fn open(
         open_observer(config, dirs, metadata_dir, controllers, clock)?
     };
 
-    let mut newest = newest_local_image(&source, config, controllers);
-
     // The observer needs the dynamic key stores to connect, so apply them before it catches up.
+    let mut newest_image = newest_local_image(&source, config, controllers);
     let controller_tls = DynamicTls::to_controllers(config, controllers);
-    controller_tls.update(&newest);
+    controller_tls.update(&newest_image);
+
     if let Source::Observer(observer) = &mut source {
         observer.catch_up(runtime)?;
         // The observer now has all committed records, which supersede those from its disk.
-        newest = observer.image();
+        newest_image = observer.image();
     }
 
     Ok(Opened {
         source,
         controller,
-        newest,
+        newest_image,
         controller_tls,
         broker_endpoints: endpoints.broker,
     })
@@ -165,9 +185,9 @@ pub(super) fn open(
 
 /// Returns the metadata from which this node takes its dynamic TLS and SASL settings.
 ///
-/// They may be in records that this node does not yet know to be committed, and it may need them to
-/// reach the quorum. `stored_image` includes these records, but replays the log after the snapshot.
-/// That delays the start, so a node without security skips it.
+/// The node may need these settings to reach the quorum, before it knows which records are
+/// committed. A secured node therefore uses `stored_image`, which includes all records on its disk.
+/// Other nodes avoid that call, because it replays the log and so delays the start.
 fn newest_local_image(
     source: &Source,
     config: &BrokerConfig,
@@ -179,7 +199,7 @@ fn newest_local_image(
     let connects_with_tls = matches!(controllers, Ok(settings) if settings.security.has_tls());
 
     match source {
-        Source::Voter(voter, _) if has_secured_listener => voter.stored_image(),
+        Source::Voter { controller, .. } if has_secured_listener => controller.stored_image(),
         Source::Observer(observer) if connects_with_tls => observer.stored_image(),
         _ => source.image(),
     }
@@ -238,9 +258,9 @@ fn open_controller(
 
     let has_other_brokers = controller.image().has_several_brokers();
     let source = if handle.is_only_voter() && !has_other_brokers {
-        Source::Controller(controller)
+        Source::SingleNode(controller)
     } else {
-        Source::Voter(controller, handle)
+        Source::Voter { controller, handle }
     };
 
     Ok((source, link))

@@ -1,8 +1,10 @@
 //! Connection settings for requests to the controllers and the other brokers, with their key stores
 //! and trust stores loaded.
 //!
-//! The functions return nested results. The outer error prevents the start. With the inner error,
-//! the node starts but cannot connect to other nodes.
+//! Unusable settings have one of two consequences. A node without the controller role needs other
+//! nodes, so it does not start: the functions fail with a `BrokerError`. A controller may be the
+//! only node, so it starts: the functions succeed, and the `PeerSettingsResult` keeps the reason
+//! why it cannot connect to other nodes.
 
 use std::sync::Arc;
 
@@ -10,6 +12,8 @@ use ottla_config::{
     BrokerConfig, Credentials, EffectiveConfig, PeerConnectionSettings, SettingError,
 };
 use ottla_peers::{PeerSettings, Security};
+
+use super::BrokerError;
 
 /// As in Kafka, only the protocol limits the size of responses from other nodes. The fetch settings
 /// are not a hard limit, because the first batch is always returned whole, and each topic has its
@@ -24,14 +28,14 @@ pub(super) type PeerSettingsResult = Result<PeerSettings, SettingError>;
 /// this node must be the only controller. Blocks on disk I/O.
 pub(super) fn to_controllers(
     config: &Arc<BrokerConfig>,
-) -> Result<PeerSettingsResult, SettingError> {
+) -> Result<PeerSettingsResult, BrokerError> {
     let settings = open(config, config.controller_link());
     require_unless_controller(config, settings)
 }
 
 /// Returns the connection settings for brokers, or the reason why there are none. Without them,
 /// other brokers cannot join the cluster. Blocks on disk I/O.
-pub(super) fn to_brokers(config: &Arc<BrokerConfig>) -> Result<PeerSettingsResult, SettingError> {
+pub(super) fn to_brokers(config: &Arc<BrokerConfig>) -> Result<PeerSettingsResult, BrokerError> {
     if !config.is_broker {
         let reason = SettingError::new("process.roles", "this node is not a broker");
         return Ok(Err(reason));
@@ -46,9 +50,9 @@ pub(super) fn to_brokers(config: &Arc<BrokerConfig>) -> Result<PeerSettingsResul
 fn require_unless_controller(
     config: &BrokerConfig,
     settings: PeerSettingsResult,
-) -> Result<PeerSettingsResult, SettingError> {
+) -> Result<PeerSettingsResult, BrokerError> {
     match settings {
-        Err(error) if !config.is_controller => Err(error),
+        Err(error) if !config.is_controller => Err(BrokerError::Setting(error)),
         settings => Ok(settings),
     }
 }

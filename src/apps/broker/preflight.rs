@@ -1,14 +1,17 @@
 //! Read-only startup checks, shared by node startup and `ottla check`. They contact no other node.
 //! Only `ottla check` contacts remote storage, where it writes and deletes a small object.
 //!
-//! Add each new startup check to a function that both call: [`check_directories`],
-//! `to_controllers`, `open_listener_security`, the check of the voters, or `with_load_options`.
-//! Startup passes the current metadata to them, and [`Preflight::run`] passes the metadata on disk.
-//! Only a real startup detects write failures, corrupt partition segments, and errors from other
-//! nodes.
+//! There are two entry points. Startup calls [`check_before_writing`], which stops at the first
+//! error. `ottla check` calls [`Preflight::run`], a dry run that collects all findings, first about
+//! the disk and then about the metadata that is stored there. A *refusal* is an error that would
+//! abort startup.
+//!
+//! The dry run calls the same functions as startup, such as [`check_directories`] and
+//! `open_listener_security`, so a new check belongs in one of those. Only a real startup detects
+//! write failures, corrupt partition segments, and errors from other nodes.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_base::{Clock, SystemClock};
@@ -138,24 +141,63 @@ fn dynamic_keys_without_effect(config: &Arc<BrokerConfig>, image: &Image) -> Vec
         .collect()
 }
 
+/// Returns the root directory of remote storage, if it does not exist and a broker would create it.
+fn missing_remote_root(config: &BrokerConfig) -> Option<PathBuf> {
+    // Invalid settings are reported when the store is opened.
+    let Ok(Some(settings)) = TieredSettings::of(config) else {
+        return None;
+    };
+    match settings.backend {
+        Backend::FileSystem { root, creates_root } if creates_root && !root.exists() => Some(root),
+        _ => None,
+    }
+}
+
+/// Opens the remote storage. Returns `None` if tiered storage is disabled.
+async fn open_remote_store(config: &Arc<BrokerConfig>) -> Result<Option<RemoteStore>, BrokerError> {
+    let config = config.clone();
+    let store = spawn_blocking(move || RemoteStore::open_for_tool(&config)).await??;
+    Ok(store)
+}
+
+/// Result of the first part of a dry run, which reads the disk.
+struct DiskCheck {
+    preflight: Preflight,
+    /// The metadata on disk, or `None` if it is not available.
+    stored: Option<StoredMetadata>,
+}
+
+impl DiskCheck {
+    /// Checks the directories and the metadata log. Blocks.
+    fn run(config: &Arc<BrokerConfig>) -> Self {
+        let mut preflight = Preflight::default();
+        let stored = match preflight.check_disk(config) {
+            Ok(stored) => stored,
+            Err(refusal) => {
+                preflight.refusals.push(refusal);
+                None
+            }
+        };
+        Self { preflight, stored }
+    }
+}
+
 impl Preflight {
     /// Checks the directories, key stores and credentials of a node, which may be running.
     /// Directories that are not formatted are skipped.
     pub async fn run(config: &Arc<BrokerConfig>) -> Self {
-        let checked = spawn_blocking({
+        let disk_check = spawn_blocking({
             let config = config.clone();
-            move || {
-                let mut preflight = Self::default();
-                let checked = preflight.check_disk(&config);
-                let stored = preflight.record_refusal(checked).flatten();
-                (preflight, stored)
-            }
+            move || DiskCheck::run(&config)
         });
-        let (mut preflight, stored) = match checked.await {
-            Ok(checked) => checked,
-            Err(error) => {
+        let DiskCheck {
+            mut preflight,
+            stored,
+        } = match disk_check.await {
+            Ok(result) => result,
+            Err(task_error) => {
                 return Self {
-                    refusals: vec![error.into()],
+                    refusals: vec![task_error.into()],
                     ..Self::default()
                 };
             }
@@ -222,14 +264,8 @@ impl Preflight {
         self.record_refusal(check_metadata_topic(config, image));
 
         // The access check would fail without the root directory, which only a broker creates. So
-        // warn instead. Invalid settings are reported below, when the store is opened.
-        if let Ok(Some(settings)) = TieredSettings::of(config)
-            && let Backend::FileSystem {
-                root,
-                creates_root: true,
-            } = settings.backend
-            && !root.exists()
-        {
+        // warn instead.
+        if let Some(root) = missing_remote_root(config) {
             self.warnings.push(format!(
                 "{} does not exist, and the broker creates it empty. If the cluster has remote \
                  segments, mount their file system first",
@@ -238,14 +274,13 @@ impl Preflight {
             return;
         }
 
-        let config = config.clone();
-        let opened = spawn_blocking(move || Ok(RemoteStore::open_for_tool(&config)?)).await;
-        let opened = opened.map_err(BrokerError::from).flatten();
-        let store = match opened {
+        let store = match open_remote_store(config).await {
             Ok(Some(store)) => store,
-            // Tiered storage is disabled.
             Ok(None) => return,
-            Err(refusal) => return self.refusals.push(refusal),
+            Err(refusal) => {
+                self.refusals.push(refusal);
+                return;
+            }
         };
 
         match store.check_access().await {
@@ -263,8 +298,8 @@ impl Preflight {
     /// Checks the directories and the metadata log. Returns the metadata on disk, or `None` if the
     /// node is not formatted or has lost records. Blocks.
     ///
-    /// Returns a refusal as the error if the remaining checks cannot run after it, and records all
-    /// others.
+    /// Fails if the directories or the metadata log cannot be opened, because the remaining checks
+    /// need them. The findings of all other checks are added to `self`.
     fn check_disk(
         &mut self,
         config: &Arc<BrokerConfig>,
@@ -281,17 +316,9 @@ impl Preflight {
             return Ok(None);
         };
 
-        // There is a plan only if the metadata log is damaged. If the repair loses records, the
-        // node must fetch them from the quorum leader, and the metadata on disk is too incomplete
-        // to check.
-        if let Some(plan) = RepairPlan::make(config).map_err(OpenError::from)? {
-            plan.check(config).map_err(OpenError::from)?;
-            if let Some(path) = plan.lost_records() {
-                self.warn_about_damage(path);
-                return Ok(None);
-            }
-        }
-        let stored = StoredMetadata::read(config).map_err(OpenError::from)?;
+        let Some(stored) = self.read_metadata(config)? else {
+            return Ok(None);
+        };
         let image = &stored.image;
 
         if config.is_controller
@@ -300,18 +327,34 @@ impl Preflight {
             self.record_refusal(image.check_for_controller().map_err(OpenError::from));
             // No sockets are bound in a dry run, so the endpoints have the configured ports.
             let endpoints = endpoints::registered(config, &[]).controller;
-            self.record_refusal(check_stored_voters(
-                config,
-                meta.directory_id,
-                image,
-                &endpoints,
-                &controllers,
-            ));
+            let voters_check =
+                check_stored_voters(config, meta.directory_id, image, &endpoints, &controllers);
+            self.record_refusal(voters_check);
         }
         if config.is_broker {
             self.check_partitions(config, image, &dirs);
         }
 
+        Ok(Some(stored))
+    }
+
+    /// Reads the metadata on disk. Warns and returns `None` if it is too damaged to be checked.
+    /// Blocks.
+    fn read_metadata(
+        &mut self,
+        config: &Arc<BrokerConfig>,
+    ) -> Result<Option<StoredMetadata>, BrokerError> {
+        // There is a plan only if the metadata log is damaged. If the repair loses records, the
+        // node must fetch them from the quorum leader.
+        if let Some(plan) = RepairPlan::make(config).map_err(OpenError::from)? {
+            plan.check(config).map_err(OpenError::from)?;
+            if let Some(path) = plan.lost_records() {
+                self.warn_about_damage(path);
+                return Ok(None);
+            }
+        }
+
+        let stored = StoredMetadata::read(config).map_err(OpenError::from)?;
         Ok(Some(stored))
     }
 

@@ -2,8 +2,7 @@
 //! way back.
 //!
 //! No file records which release has written the log directories, so `metadata.version` stands in
-//! for it. `MetadataVersion::parse` returns an `Option`, which is why the comparisons wrap the
-//! version of the cluster in `Some`.
+//! for it.
 
 use std::collections::BTreeMap;
 
@@ -41,12 +40,23 @@ pub(super) fn changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
                 .to_owned(),
         );
     }
-    if Some(version) <= MetadataVersion::parse("3.6") {
+    if is_at_most_release(version, "3.6") {
         notes.extend(steps_before_return_to_3_6(config));
     }
     notes.extend(topic_changes(image));
 
     notes
+}
+
+/// Returns whether `version` belongs to this release of Apache Kafka or to an older one.
+fn is_at_most_release(version: MetadataVersion, release: &str) -> bool {
+    MetadataVersion::parse(release).is_some_and(|last_of_release| version <= last_of_release)
+}
+
+/// Returns whether `version` is older than this release, whose first metadata version is `IV0`.
+fn is_before_release(version: MetadataVersion, release: &str) -> bool {
+    let first_of_release = MetadataVersion::parse(&format!("{release}-IV0"));
+    first_of_release.is_some_and(|first| version < first)
 }
 
 /// Returns notes about the broker settings whose default has changed, and about dynamic settings
@@ -72,7 +82,7 @@ fn setting_changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
 
     let mut notes = Vec::new();
     for old in OLD_DEFAULTS.iter() {
-        let had_old_default = Some(version) <= MetadataVersion::parse(old.until);
+        let had_old_default = is_at_most_release(version, old.until);
         if had_old_default && !is_set(old.key) && !is_set_by_old_key(old.key) {
             notes.push(format!(
                 "a default has changed after Apache Kafka {}: {}. To keep the old one, set {}={}",
@@ -116,8 +126,9 @@ fn steps_before_return_to_3_6(config: &BrokerConfig) -> Vec<String> {
     }
 
     let readable_dirs = config.log_dirs.iter().filter_map(|dir| dir.read_dir().ok());
-    // A broker appends `-stray` to a partition directory that the metadata does not assign to it.
-    for entry in readable_dirs.flatten().flatten() {
+    let readable_entries = readable_dirs.flatten().filter_map(Result::ok);
+    for entry in readable_entries {
+        // A broker appends `-stray` to a partition directory that is not assigned to it.
         if entry.file_name().to_string_lossy().ends_with("-stray") {
             notes.push(format!(
                 "before a return to a release older than 3.6.2, move {} out of the log directory",
@@ -148,10 +159,8 @@ fn topic_changes(image: &Image) -> impl Iterator<Item = String> {
 
     for (topic, values) in image.configs.of_kind(ConfigKind::Topic) {
         for (key, value) in values {
-            // `IV0` is the first metadata version of a release, so this matches a key that is newer
-            // than the release of the cluster.
             if let Some(release) = first_release_of_topic_key(key)
-                && MetadataVersion::parse(&format!("{release}-IV0")) > Some(version)
+                && is_before_release(version, release)
             {
                 let warning =
                     format!("delete {key} before a return to a release older than {release}");

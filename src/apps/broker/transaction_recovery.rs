@@ -18,6 +18,10 @@
 //! replica of `__transaction_state`, and only for partitions without other replicas. In this file,
 //! `recovered` is the state of the producers in these partitions after log recovery, before any
 //! client has connected.
+//!
+//! Startup calls `schedule` after log recovery, and `run` before it opens the client ports.
+//! `schedule` creates a file that `run` removes once it has succeeded. The reconciliation is
+//! therefore repeated even if the node is stopped cleanly in between.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -205,7 +209,8 @@ async fn abort_hanging_transactions(
         })
     };
 
-    // Search again, because a coordinator may have written markers since the first search.
+    // Read the current state of the partitions, because a coordinator may have ended some of the
+    // `recovered` transactions in the meantime.
     let mut open = transactional_producers(node).await;
     open.retain(|(partition, producer)| {
         has_open_transaction(producer) && was_recovered(partition, producer)
@@ -217,8 +222,8 @@ async fn abort_hanging_transactions(
         match CoordinatorView::of(txn, &partition) {
             CoordinatorView::Open => {}
 
-            // The markers may belong to an earlier transaction of this producer. The partition then
-            // rejects its marker and the transaction stays open.
+            // The coordinator may be completing an earlier transaction of this producer. The
+            // partition would reject that marker, so it is not known yet whether this one hangs.
             CoordinatorView::Completing => must_check_again = true,
 
             CoordinatorView::NotOpen => {
@@ -338,14 +343,14 @@ async fn abort(
     partition: TopicPartition,
     producer: ProducerSummary,
 ) -> Result<(), ErrorCode> {
-    // The partition's coordinator epoch is -1 until the producer's first marker, so 0 replaces it.
-    // Transaction version 0 lets the marker have the current producer epoch; version 2 would
-    // require a higher one.
     let marker = TxnMarker {
         producer_id: producer.producer_id,
         producer_epoch: producer.producer_epoch,
         kind: EndTxn::Abort,
+        // The partition stores -1 until it has received the first marker of this producer.
         coordinator_epoch: producer.coordinator_epoch.max(0),
+        // Version 0 allows a marker with the current producer epoch. Version 2 would require a
+        // higher one.
         transaction_version: 0,
     };
 

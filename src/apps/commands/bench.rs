@@ -138,7 +138,7 @@ impl Bench {
 
             let outcome = match &bench.topic {
                 Some(topic) => {
-                    check_topic(&client, topic, "").await?;
+                    check_topic(&client, topic, None).await?;
                     let mut signals = Signals::new()?;
                     bench.measure(client, settings, topic, &mut signals).await?
                 }

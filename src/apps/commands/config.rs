@@ -83,7 +83,8 @@ pub struct Resource {
 #[derive(Serialize)]
 struct Entry {
     key: String,
-    /// `None` if the value is sensitive, or if the config is reset.
+    /// In the output of `get`, `None` stands for a sensitive value. In the output of a change, it
+    /// stands for a reset, and a sensitive value is replaced by `(hidden)`.
     value: Option<String>,
     #[serde(serialize_with = "serialize_source")]
     source: ConfigSource,
@@ -236,21 +237,23 @@ async fn alter(
     let dry_run = confirm.is_dry_run();
     let own_source = own_source(&resource.resource);
 
-    let mut needed = changes.clone();
-    needed.retain(|(key, value)| !repeats_min_isr(key, value.as_deref(), &current, own_source));
-    if !dry_run && !needed.is_empty() {
+    let mut changes_to_send = changes.clone();
+    changes_to_send
+        .retain(|(key, value)| !repeats_min_isr(key, value.as_deref(), &current, own_source));
+    if !dry_run && !changes_to_send.is_empty() {
         let validate_only = false;
         client
-            .alter_configs(&resource.resource, &needed, validate_only)
+            .alter_configs(&resource.resource, &changes_to_send, validate_only)
             .await?;
     }
 
-    let changed: Vec<Entry> = changes
+    // The output lists all requested changes, including one that was not sent.
+    let entries: Vec<Entry> = changes
         .into_iter()
         .map(|(key, value)| changed_entry(key, value, &current, own_source))
         .collect();
-    output.print(&changed, || {
-        for entry in &changed {
+    output.print(&entries, || {
+        for entry in &entries {
             println!("{}: {}", resource.name, describe_change(entry, dry_run));
         }
     })
@@ -294,18 +297,20 @@ fn changed_entry(
         None => source_after_reset(current, &key, own_source),
     };
 
-    // Compare the end of the key, so that `listener.name.internal.ssl.key.password` is hidden like
-    // `ssl.key.password`.
-    let is_sensitive = ottla_config::is_secret_name(&key)
-        || current
-            .iter()
-            .any(|config| config.is_sensitive && key.ends_with(&config.name));
     let value = match value {
-        Some(_) if is_sensitive => Some("(hidden)".to_owned()),
+        Some(_) if is_sensitive(&key, current) => Some("(hidden)".to_owned()),
         value => value,
     };
 
     Entry { key, value, source }
+}
+
+/// Returns whether the value of a config must not be printed.
+fn is_sensitive(key: &str, configs: &[ConfigEntry]) -> bool {
+    // Compare the end of the key, so that `listener.name.internal.ssl.key.password` is hidden like
+    // `ssl.key.password`.
+    let hides_key = |config: &ConfigEntry| config.is_sensitive && key.ends_with(&config.name);
+    ottla_config::is_secret_name(key) || configs.iter().any(hides_key)
 }
 
 /// Describes the value that a config falls back to after a reset, given the source of that value.
@@ -323,22 +328,22 @@ fn source_after_reset(
     key: &str,
     own_source: ConfigSource,
 ) -> ConfigSource {
-    let config = configs.iter().find(|config| config.name == key);
-    let next_source = config
-        .iter()
-        .flat_map(|config| &config.synonyms)
-        .map(|synonym| synonym.source)
-        .find(|source| *source != own_source);
+    if let Some(config) = configs.iter().find(|config| config.name == key) {
+        for synonym in &config.synonyms {
+            if synonym.source != own_source {
+                return synonym.source;
+            }
+        }
+    }
 
     // No other source is listed. Normally the built-in default then applies: brokers do not list
     // the default of a topic's config among its synonyms. After a reset of `broker/default`, the
     // result is unknown, because each broker may have a value of its own.
-    let fallback = if own_source == ConfigSource::BrokerDefault {
+    if own_source == ConfigSource::BrokerDefault {
         ConfigSource::Unknown
     } else {
         ConfigSource::Default
-    };
-    next_source.unwrap_or(fallback)
+    }
 }
 
 impl Resource {

@@ -1,5 +1,9 @@
 //! Connection options, the connection to the cluster, and the arguments shared by all
 //! `ottla NOUN VERB` commands.
+//!
+//! The settings of the client come from one properties file, which is either named by `--config` or
+//! belongs to a *profile*, and from `-X`. The file and the bootstrap brokers can be selected on the
+//! command line or by environment variables. The command line takes precedence.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -80,7 +84,7 @@ impl Connection {
     pub fn client_config(&self) -> Result<ClientConfig, CommandError> {
         self.refuse_setting_as_file()?;
 
-        let file = self.file()?;
+        let file = self.settings_file()?;
         let environment = |name: &str| std::env::var(name).ok();
         Ok(ClientConfig::load(
             file.as_deref(),
@@ -110,26 +114,27 @@ impl Connection {
         self.connect_within(None).await
     }
 
-    /// Like [`Self::connect`], but `limit` overrides how long the connection is retried.
-    async fn connect_within(&self, limit: Option<Duration>) -> Result<Client, CommandError> {
+    /// Like [`Self::connect`], but `timeout` overrides how long the connection is retried.
+    async fn connect_within(&self, timeout: Option<Duration>) -> Result<Client, CommandError> {
         let config = self.client_config()?;
         for unknown in config.unknown_settings() {
             self.refuse_topic_config(&unknown.key)?;
             eprintln!("warning: {unknown}");
         }
 
-        let brokers = with_default_port(self.brokers(&config));
+        let brokers = with_default_port(self.bootstrap_brokers(&config));
         let mut settings = ClientSettings::new(&brokers, &config)?;
-        // A configured timeout also applies to the first connection. Otherwise, both get the short
-        // defaults for interactive use.
-        let default_limit = if config.get("default.api.timeout.ms").is_some() {
-            settings.api_timeout
-        } else {
+        let is_api_timeout_configured = config.get("default.api.timeout.ms").is_some();
+        if !is_api_timeout_configured {
             settings.api_timeout = API_TIMEOUT;
-            CONNECT_TIMEOUT
-        };
+        }
 
-        Client::connect_within(settings, limit.unwrap_or(default_limit), |_| {})
+        let connect_timeout = match timeout {
+            Some(timeout) => timeout,
+            None if is_api_timeout_configured => settings.api_timeout,
+            None => CONNECT_TIMEOUT,
+        };
+        Client::connect_within(settings, connect_timeout, |_| {})
             .await
             .map_err(CommandError::Bootstrap)
     }
@@ -149,67 +154,91 @@ impl Connection {
         }
     }
 
-    /// Returns the file with the settings: the config file, or that of the profile.
-    fn file(&self) -> Result<Option<PathBuf>, CommandError> {
-        let config = given(CONFIG_VARIABLE, &self.config);
-        let profile = given(PROFILE_VARIABLE, &self.profile);
+    /// Returns the properties file of the client: the config file, or that of the profile. If both
+    /// are selected, the command line overrides the environment.
+    fn settings_file(&self) -> Result<Option<PathBuf>, CommandError> {
+        use Argument::{CommandLine, Environment, Missing};
 
-        match (config, profile) {
-            (None, None) => Ok(profile::find_default()),
-            (Some(config), None) => Ok(Some(config.clone())),
-            (None, Some(profile)) => profile::find(profile).map(Some),
-            (Some(config), Some(profile)) => self.choose_file(config, profile).map(Some),
+        match (self.config_argument(), self.profile_argument()) {
+            (Missing, Missing) => Ok(profile::find_default()),
+
+            (CommandLine(file) | Environment(file), Missing) => Ok(Some(file.to_owned())),
+            (Missing, CommandLine(name) | Environment(name)) => profile::find(name).map(Some),
+
+            (CommandLine(file), Environment(_)) => Ok(Some(file.to_owned())),
+            (Environment(_), CommandLine(name)) => profile::find(name).map(Some),
+
+            (CommandLine(_), CommandLine(_)) | (Environment(_), Environment(_)) => {
+                Err(CommandError::Usage(format!(
+                    "a config file and a profile are selected; use either --config \
+                     ({CONFIG_VARIABLE}) or --profile ({PROFILE_VARIABLE})"
+                )))
+            }
         }
     }
 
-    /// Chooses between a config file and a profile. An option on the command line overrides an
-    /// environment variable; any other combination is ambiguous.
-    fn choose_file(&self, config: &Path, profile: &str) -> Result<PathBuf, CommandError> {
-        match (self.has_config_option(), self.has_profile_option()) {
-            (true, false) => Ok(config.to_owned()),
-            (false, true) => profile::find(profile),
-            _ => Err(CommandError::Usage(format!(
-                "a config file and a profile are selected; use either --config \
-                 ({CONFIG_VARIABLE}) or --profile ({PROFILE_VARIABLE})"
-            ))),
+    /// Returns the bootstrap brokers. The first of these applies:
+    ///
+    /// 1. `--brokers`.
+    /// 2. `bootstrap.servers`, if `--config` or `--profile` is on the command line.
+    /// 3. `OTTLA_BROKERS`.
+    /// 4. `bootstrap.servers`, or else the default.
+    fn bootstrap_brokers<'a>(&'a self, config: &'a ClientConfig) -> &'a str {
+        let is_file_on_command_line = self.config_argument().is_on_command_line()
+            || self.profile_argument().is_on_command_line();
+
+        match (self.brokers_argument(), config.get(BOOTSTRAP_SERVERS)) {
+            (Argument::CommandLine(brokers), _) => brokers,
+            (_, Some(configured)) if is_file_on_command_line => configured,
+            (Argument::Environment(brokers), _) => brokers,
+            (Argument::Missing, configured) => configured.unwrap_or(DEFAULT_BROKERS),
         }
     }
 
-    /// Returns the bootstrap brokers, from `--brokers`, `OTTLA_BROKERS`, the settings or the
-    /// default.
-    fn brokers<'a>(&'a self, config: &'a ClientConfig) -> &'a str {
-        let configured = config.get(BOOTSTRAP_SERVERS);
+    fn brokers_argument(&self) -> Argument<'_, str> {
+        Argument::new(self.brokers.as_deref(), BROKERS_VARIABLE)
+    }
 
-        // If `--config` or `--profile` is on the command line, `bootstrap.servers` in that file
-        // overrides `OTTLA_BROKERS`.
-        let has_file_option = self.has_config_option() || self.has_profile_option();
-        if let Some(configured) = configured
-            && has_file_option
-            && !self.has_brokers_option()
-        {
-            return configured;
+    fn config_argument(&self) -> Argument<'_, Path> {
+        Argument::new(self.config.as_deref(), CONFIG_VARIABLE)
+    }
+
+    fn profile_argument(&self) -> Argument<'_, str> {
+        Argument::new(self.profile.as_deref(), PROFILE_VARIABLE)
+    }
+}
+
+/// The value and the source of an option that an environment variable can also set.
+enum Argument<'a, T: ?Sized> {
+    CommandLine(&'a T),
+    Environment(&'a T),
+    /// The option is not given, and the variable is unset or empty.
+    Missing,
+}
+
+impl<'a, T: AsRef<OsStr> + ?Sized> Argument<'a, T> {
+    /// Finds the source of a value that clap has parsed.
+    ///
+    /// clap stores both sources in the same field, so the value is compared with the variable. An
+    /// option that repeats the value of the variable therefore counts as the variable.
+    fn new(value: Option<&'a T>, variable: &str) -> Self {
+        let Some(value) = value else {
+            return Self::Missing;
+        };
+
+        let text = OsStr::new(value);
+        let equals_variable = std::env::var_os(variable).as_deref() == Some(text);
+        if !equals_variable {
+            Self::CommandLine(value)
+        } else if text.is_empty() {
+            Self::Missing
+        } else {
+            Self::Environment(value)
         }
-
-        let brokers = given(BROKERS_VARIABLE, &self.brokers).map(String::as_str);
-        brokers.or(configured).unwrap_or(DEFAULT_BROKERS)
     }
 
-    fn has_brokers_option(&self) -> bool {
-        self.brokers
-            .as_ref()
-            .is_some_and(|brokers| is_option(BROKERS_VARIABLE, brokers))
-    }
-
-    fn has_config_option(&self) -> bool {
-        self.config
-            .as_ref()
-            .is_some_and(|config| is_option(CONFIG_VARIABLE, config))
-    }
-
-    fn has_profile_option(&self) -> bool {
-        self.profile
-            .as_ref()
-            .is_some_and(|profile| is_option(PROFILE_VARIABLE, profile))
+    fn is_on_command_line(&self) -> bool {
+        matches!(self, Self::CommandLine(_))
     }
 }
 
@@ -227,22 +256,6 @@ pub fn with_default_port(brokers: &str) -> String {
     };
 
     join(brokers.split(',').map(str::trim).map(complete), ",")
-}
-
-/// Returns the value of an option or of its environment variable. An empty variable counts as
-/// unset.
-fn given<'a, T: AsRef<OsStr>>(variable: &str, value: &'a Option<T>) -> Option<&'a T> {
-    let value = value.as_ref()?;
-    let is_empty_variable = value.as_ref().is_empty() && !is_option(variable, value);
-    if is_empty_variable { None } else { Some(value) }
-}
-
-/// Returns whether a value is from the command line, and not from the environment variable.
-///
-/// clap stores both in the same field, so the value is compared with the variable. An option that
-/// repeats the value of the variable counts as the variable.
-fn is_option(variable: &str, value: impl AsRef<OsStr>) -> bool {
-    std::env::var_os(variable).is_none_or(|set| set != value.as_ref())
 }
 
 /// Arguments of a noun, such as `ottla topic`: a verb, and the options that all verbs have.

@@ -114,9 +114,10 @@ fn is_unreachable(error: &ClientError) -> bool {
     match error {
         // A broker that refuses the login, or does not support the request, was reached.
         ClientError::Peer(error) if error.is_refusal() => false,
-        // An error code means that a node has answered. That does not count if the node is a
-        // controller, because the client has then still reached no broker.
-        ClientError::Peer(_) => error.code().is_none() || error.is_from_controller(),
+        // The address belongs to a controller, so the client has not reached a broker.
+        ClientError::Peer(_) if error.is_from_controller() => true,
+        // Only a broker that was reached can have returned an error code.
+        ClientError::Peer(_) => error.code().is_none(),
         ClientError::NoController | ClientError::NotForwarded(_) => true,
         ClientError::TimedOut { last, .. } => is_unreachable(last),
         _ => false,
@@ -125,8 +126,19 @@ fn is_unreachable(error: &ClientError) -> bool {
 
 /// Returns advice for the user about a failed connection or invalid records.
 fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
-    Some(match error {
-        ClientError::TimedOut { last, .. } => return advice(last, is_bootstrap),
+    if let ClientError::TimedOut { last, .. } = error {
+        return advice(last, is_bootstrap);
+    }
+
+    if let Some(advice) = advice_for_known_cause(error, is_bootstrap) {
+        return Some(advice);
+    }
+    is_unreachable(error).then(|| advice_for_unreachable_broker(error))
+}
+
+/// Returns advice if the error identifies its cause.
+fn advice_for_known_cause(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
+    let advice = match error {
         ClientError::Peer(PeerError::Connect { .. }) if !is_bootstrap => {
             "The first connection succeeded, and the cluster advertises this address for a broker. \
              Check that the broker is running, and that this machine can reach the address in its \
@@ -154,14 +166,20 @@ fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
         _ if error.is_from_controller() => {
             "This is the port of a controller. Select a broker with --brokers HOST:PORT."
         }
-        // The remaining advice is only for a cluster that could not be reached.
-        _ if !is_unreachable(error) => return None,
+        _ => return None,
+    };
+    Some(advice)
+}
+
+/// Suggests the most likely reason why no broker has responded.
+fn advice_for_unreachable_broker(error: &ClientError) -> &'static str {
+    match error {
         ClientError::Peer(PeerError::Disconnected { .. } | PeerError::Wire { .. }) => {
             "Does this port require SASL or TLS? Set security.protocol and the credentials with \
              -X; --help has an example."
         }
         _ => "Is the broker running? Select another one with --brokers HOST:PORT.",
-    })
+    }
 }
 
 impl std::fmt::Display for CommandError {

@@ -176,24 +176,8 @@ async fn describe(
 ) -> Result<(), CommandError> {
     let (mut views, samples) = sample_offsets(client, ids, observe.unwrap_or_default()).await?;
 
-    // Filter no topics in advance: the brokers check the permissions of the user.
-    let may_read = |_: &str| true;
-    let may_describe_configs = |_: &str| true;
-    let query = Observations::query();
-    let ((), activity) = tokio::join!(
-        groups::add_time_lag(
-            client,
-            &mut views,
-            groups::RESPONSE_TIMEOUT,
-            may_read,
-            may_describe_configs
-        ),
-        ClusterActivity::read(client, &query, |_| {}),
-    );
-
-    // Ottla's brokers observe the groups themselves, but reading their observations requires
-    // Describe on the cluster. If that fails, the diagnosis uses only the samples of `--observe`.
-    let observations = Observations::from(activity.unwrap_or_default());
+    let ((), observations) =
+        tokio::join!(add_time_lag(client, &mut views), read_observations(client));
 
     let mut described = Vec::new();
     for (mut view, samples) in views.into_iter().zip(samples) {
@@ -211,6 +195,24 @@ async fn describe(
             print_partitions(&group.view);
         }
     })
+}
+
+/// Fills in the time lag of each partition in `views`.
+async fn add_time_lag(client: &Client, views: &mut [GroupView]) {
+    // The command does not know the permissions of the user. It requests all topics, and leaves the
+    // authorization to the brokers.
+    let may_read = |_: &str| true;
+    let may_describe_configs = |_: &str| true;
+    let timeout = groups::RESPONSE_TIMEOUT;
+    groups::add_time_lag(client, views, timeout, may_read, may_describe_configs).await;
+}
+
+/// Reads the observations of Ottla's brokers, which requires Describe on the cluster. If that
+/// fails, they are empty, and the diagnosis uses only the samples of `--observe`.
+async fn read_observations(client: &Client) -> Observations {
+    let query = Observations::query();
+    let activity = ClusterActivity::read(client, &query, |_| {}).await;
+    Observations::from(activity.unwrap_or_default())
 }
 
 /// Samples the offsets of the groups for `period`. Returns the latest view and the earlier samples
@@ -256,7 +258,7 @@ fn total_lag(view: &GroupView) -> String {
         .iter()
         .any(|partition| partition.offset.is_some());
     // Compaction leaves gaps in the offsets, so the lag can exceed the number of unread records.
-    let bound = if view.has_compacted_lag() {
+    let prefix = if view.has_compacted_lag() {
         "up to "
     } else {
         ""
@@ -264,11 +266,12 @@ fn total_lag(view: &GroupView) -> String {
 
     match view.known_lag() {
         None if !has_offsets => "unknown, because the group has no committed offsets".to_owned(),
-        None => format!("unknown ({})", reasons(errors)),
-        Some(lag) if errors.is_empty() => format!("{bound}{lag}"),
+        None => format!("unknown ({})", join_reasons(errors)),
+        Some(lag) if errors.is_empty() => format!("{prefix}{lag}"),
         Some(lag) => {
-            let unknown = count(errors.len(), "partition");
-            format!("{bound}{lag}, without {unknown} ({})", reasons(errors))
+            let failed_partitions = count(errors.len(), "partition");
+            let reasons = join_reasons(errors);
+            format!("{prefix}{lag}, without {failed_partitions} ({reasons})")
         }
     }
 }
@@ -295,9 +298,11 @@ fn total_time_lag(view: &GroupView) -> String {
         .partitions
         .iter()
         .filter_map(|partition| partition.time_lag_error.as_deref());
-    match reasons(errors) {
-        reasons if reasons.is_empty() => text,
-        reasons => format!("{text} ({reasons})"),
+    let reasons = join_reasons(errors);
+    if reasons.is_empty() {
+        text
+    } else {
+        format!("{text} ({reasons})")
     }
 }
 
@@ -332,7 +337,7 @@ fn retention(view: &GroupView) -> Option<String> {
 }
 
 /// Joins the first three distinct reasons.
-fn reasons<'a>(reasons: impl IntoIterator<Item = &'a str>) -> String {
+fn join_reasons<'a>(reasons: impl IntoIterator<Item = &'a str>) -> String {
     let distinct = BTreeSet::from_iter(reasons);
     terminal::name(join(distinct.into_iter().take(3), "; "))
 }

@@ -9,7 +9,7 @@ use ottla_client::{Client, GroupPosition};
 use ottla_client_operations::seek::{Move, SeekPlan, Target};
 
 use super::output::{Output, Table, count, or_dash};
-use super::times::{check_offset, parse_time};
+use super::times::{parse_time, reject_timestamp_as_offset};
 use super::{CommandError, Confirm};
 
 const EXAMPLES: &str = "\
@@ -86,7 +86,7 @@ impl Seek {
         let plan = SeekPlan::new(client, id, &target).await?;
         // Catch a Unix timestamp that lacks its `@`, and was therefore parsed as an offset.
         if let Some(GroupPosition::Offset(offset)) = self.to {
-            check_offset(offset, plan.largest_offset.into_iter())?;
+            reject_timestamp_as_offset(offset, plan.largest_offset)?;
         }
 
         let moves = &plan.moves;

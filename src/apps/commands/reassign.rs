@@ -245,7 +245,8 @@ impl Apply {
         let mut lines: Vec<String> = moves.iter().map(describe).collect();
         lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
 
-        // A dry run goes through `ask` even without changes, because `ask` prints its result.
+        // Without moves and warnings, there is nothing to confirm. A dry run still needs `ask`,
+        // which prints the result of the dry run.
         if lines.is_empty() && !self.confirm.is_dry_run() {
             return Ok(true);
         }
@@ -267,22 +268,25 @@ async fn move_throttled(
     targets: &Targets,
     rate_bytes_per_s: u64,
 ) -> Result<(), CommandError> {
-    let started = match balancer::start_throttled(client, targets, rate_bytes_per_s).await {
+    let start_result = match balancer::start_throttled(client, targets, rate_bytes_per_s).await {
         // Missing permissions are reported at once, because the driver would lack them too.
         Err(OperationError::Client(error)) if error.is_denied() => return Err(error.into()),
-        started => started,
+        result => result,
     };
 
-    // Do not return the error of `started` yet. The start may have failed halfway, with some moves
-    // running and their throttles set. Follow these moves to their end first, so that the throttles
-    // are removed.
-    let end = follow(client, driver, |progress| {
+    // The start may have failed halfway, with some moves running and their throttles set. Follow
+    // the moves to their end even then, so that the throttles are removed.
+    let final_progress = follow(client, driver, |progress| {
         balancer::throttled_stage(targets, progress)
     })
     .await?;
 
-    started?;
-    Ok(balancer::check_moved(targets, &end.observation.cluster)?)
+    // The throttles are gone, so a failed start can now be reported.
+    start_result?;
+    Ok(balancer::check_moved(
+        targets,
+        &final_progress.observation.cluster,
+    )?)
 }
 
 fn describe(planned: &Move) -> String {
@@ -369,12 +373,16 @@ async fn remove_throttles(client: &Client) -> Result<(), CommandError> {
     let Ok(state) = balance::observe(client).await else {
         return Ok(());
     };
+
+    let is_run_by_broker = state.driver.is_some();
     let has_balancer_moves = state.status.running.iter().any(|running| running.is_own);
-    if state.driver.is_some() || !state.requests.is_empty() || has_balancer_moves {
+    let has_other_work = !state.requests.is_empty() || has_balancer_moves;
+    if is_run_by_broker || has_other_work {
         return Ok(());
     }
 
-    // An empty request is complete as soon as the balancer has nothing left to do.
+    // `follow` runs the driver until a request is complete. The default request has no goals, so it
+    // is complete as soon as the balancer has nothing left to do.
     let driver = Driver::for_command(&state.observation, &[]);
     follow(client, driver, |progress| {
         Request::default().stage(progress)

@@ -23,11 +23,6 @@ Format strings (-f):
   %h{%k=%v;}                             a format for each header
   %% %{ %} \\n \\t \\r \\\\ \\x1f            characters";
 
-/// Letters that may follow `%` in the format of a record.
-const RECORD_FIELDS: &str = "tpokKsvSVhHTdiexy";
-/// Letters that may follow `%` in the format of a header, within `%h{...}`.
-const HEADER_FIELDS: &str = "kKvsVS";
-
 /// A parsed format string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordFormat {
@@ -37,10 +32,64 @@ pub struct RecordFormat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Part {
     Text(Vec<u8>),
-    /// A specifier such as `%k{hex}`: its letter and its encoding.
-    Field(char, Encoding),
-    /// Format of each header, with `%k`, `%v` and their lengths.
-    Headers(RecordFormat),
+    /// A specifier such as `%k{hex}`.
+    Field(Field, Encoding),
+    /// `%h{...}`, with the format that is written for each header.
+    EachHeader(RecordFormat),
+}
+
+/// The property of a record or a header that a specifier prints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Field {
+    Topic,
+    Partition,
+    Offset,
+    Key,
+    KeyLength,
+    Value,
+    ValueLength,
+    Headers,
+    HeaderCount,
+    Timestamp,
+    Date,
+    RecordNumber,
+    LeaderEpoch,
+    ProducerId,
+    ProducerEpoch,
+}
+
+impl Field {
+    /// Returns the field of a letter that follows `%` in the format of a record.
+    fn of_record(letter: char) -> Option<Self> {
+        match letter {
+            't' => Some(Self::Topic),
+            'p' => Some(Self::Partition),
+            'o' => Some(Self::Offset),
+            'k' => Some(Self::Key),
+            'K' => Some(Self::KeyLength),
+            's' | 'v' => Some(Self::Value),
+            'S' | 'V' => Some(Self::ValueLength),
+            'h' => Some(Self::Headers),
+            'H' => Some(Self::HeaderCount),
+            'T' => Some(Self::Timestamp),
+            'd' => Some(Self::Date),
+            'i' => Some(Self::RecordNumber),
+            'e' => Some(Self::LeaderEpoch),
+            'x' => Some(Self::ProducerId),
+            'y' => Some(Self::ProducerEpoch),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::of_record`], within `%h{...}`. A header has only a key and a value.
+    fn of_header(letter: char) -> Option<Self> {
+        Self::of_record(letter).filter(|field| {
+            matches!(
+                field,
+                Self::Key | Self::KeyLength | Self::Value | Self::ValueLength
+            )
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,12 +174,12 @@ impl std::str::FromStr for RecordFormat {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        parse(text, RECORD_FIELDS)
+        parse(text, Field::of_record)
     }
 }
 
-/// Parses a format string in which only the specifiers in `fields` are allowed.
-fn parse(text: &str, fields: &str) -> Result<RecordFormat, String> {
+/// Parses a format string. `field_of` returns the field of each letter that may follow `%`.
+fn parse(text: &str, field_of: fn(char) -> Option<Field>) -> Result<RecordFormat, String> {
     let mut parts = Vec::new();
     let mut literal = Vec::new();
     let mut rest = text;
@@ -140,13 +189,13 @@ fn parse(text: &str, fields: &str) -> Result<RecordFormat, String> {
             '\\' => literal.push(take_escape(&mut rest)?),
             '%' => match take_char(&mut rest) {
                 Some(escaped @ ('%' | '{' | '}')) => literal.push(escaped as u8),
-                Some(field) if fields.contains(field) => {
+                Some(letter) => {
+                    let Some(field) = field_of(letter) else {
+                        return Err(format!("unknown field %{letter}; --help lists the fields"));
+                    };
                     let options = take_braces(&mut rest)?;
                     end_literal(&mut literal, &mut parts);
-                    parts.push(parse_field(field, options)?);
-                }
-                Some(field) => {
-                    return Err(format!("unknown field %{field}; --help lists the fields"));
+                    parts.push(parse_specifier(letter, field, options)?);
                 }
                 None => {
                     let message = "the format ends with a single %; write %% for a percent sign";
@@ -177,14 +226,17 @@ fn take_char(text: &mut &str) -> Option<char> {
 }
 
 /// Parses a specifier. `options` is the text in the braces after its letter.
-fn parse_field(field: char, options: Option<&str>) -> Result<Part, String> {
-    match options {
-        None => Ok(Part::Field(field, Encoding::Plain)),
-        Some(format) if field == 'h' => Ok(Part::Headers(parse(format, HEADER_FIELDS)?)),
-        Some(name) => match Encoding::parse(name) {
-            Some(encoding) => Ok(Part::Field(field, encoding)),
-            None => Err(format!("unknown encoding %{field}{{{name}}}")),
-        },
+fn parse_specifier(letter: char, field: Field, options: Option<&str>) -> Result<Part, String> {
+    let Some(options) = options else {
+        return Ok(Part::Field(field, Encoding::Plain));
+    };
+    if field == Field::Headers {
+        return Ok(Part::EachHeader(parse(options, Field::of_header)?));
+    }
+
+    match Encoding::parse(options) {
+        Some(encoding) => Ok(Part::Field(field, encoding)),
+        None => Err(format!("unknown encoding %{letter}{{{options}}}")),
     }
 }
 
@@ -266,7 +318,7 @@ impl RecordFormat {
                 Part::Field(field, encoding) => {
                     write_field(*field, *encoding, consumed, number, out)
                 }
-                Part::Headers(format) => {
+                Part::EachHeader(format) => {
                     for header in consumed.record.headers.iter() {
                         format.write_header(&header, out);
                     }
@@ -280,20 +332,24 @@ impl RecordFormat {
         for part in &self.parts {
             match part {
                 Part::Text(text) => out.extend(text),
-                Part::Field('k', encoding) => encoding.write_bytes(Some(key), out),
-                Part::Field('K', encoding) => encoding.write_number(length(Some(key)), out),
-                Part::Field('v' | 's', encoding) => encoding.write_bytes(value.as_deref(), out),
-                // Only `%V` and `%S` remain of `HEADER_FIELDS`, which also excludes a nested `%h`.
-                Part::Field(_, encoding) => encoding.write_number(length(value.as_deref()), out),
-                Part::Headers(_) => {}
+                Part::Field(Field::Key, encoding) => encoding.write_bytes(Some(key), out),
+                Part::Field(Field::KeyLength, encoding) => {
+                    encoding.write_number(length(Some(key)), out);
+                }
+                Part::Field(Field::Value, encoding) => encoding.write_bytes(value.as_deref(), out),
+                Part::Field(Field::ValueLength, encoding) => {
+                    encoding.write_number(length(value.as_deref()), out);
+                }
+                // The parser allows no other specifiers in the format of a header.
+                Part::Field(..) | Part::EachHeader(_) => {}
             }
         }
     }
 }
 
-/// Appends the value of one specifier. [`HELP`] lists the letters.
+/// Appends the value of one specifier.
 fn write_field(
-    field: char,
+    field: Field,
     encoding: Encoding,
     consumed: &DecodedRecord,
     number: u64,
@@ -313,25 +369,24 @@ fn write_field(
     };
 
     match field {
-        't' => encoding.write_bytes(Some(consumed.partition.topic.as_bytes()), out),
-        'k' => encoding.for_decoded(&consumed.key).write_bytes(key, out),
-        's' | 'v' => encoding
+        Field::Topic => encoding.write_bytes(Some(consumed.partition.topic.as_bytes()), out),
+        Field::Key => encoding.for_decoded(&consumed.key).write_bytes(key, out),
+        Field::Value => encoding
             .for_decoded(&consumed.value)
             .write_bytes(value, out),
-        'h' => write_headers(consumed, out),
-        'd' => out.extend(format_timestamp(record.timestamp).bytes()),
+        Field::Headers => write_header_list(consumed, out),
+        Field::Date => out.extend(format_timestamp(record.timestamp).bytes()),
 
-        'p' => encoding.write_number(i64::from(consumed.partition.partition), out),
-        'o' => encoding.write_number(record.offset, out),
-        'K' => encoding.write_number(length(key), out),
-        'S' | 'V' => encoding.write_number(length(value), out),
-        'H' => encoding.write_number(record.headers.iter().count() as i64, out),
-        'T' => encoding.write_number(record.timestamp, out),
-        'e' => encoding.write_number(i64::from(leader_epoch), out),
-        'x' => encoding.write_number(producer_id, out),
-        'y' => encoding.write_number(i64::from(producer_epoch), out),
-        // Only `%i` remains, because the parser rejects unknown letters.
-        _ => encoding.write_number(number as i64, out),
+        Field::Partition => encoding.write_number(i64::from(consumed.partition.partition), out),
+        Field::Offset => encoding.write_number(record.offset, out),
+        Field::KeyLength => encoding.write_number(length(key), out),
+        Field::ValueLength => encoding.write_number(length(value), out),
+        Field::HeaderCount => encoding.write_number(record.headers.iter().count() as i64, out),
+        Field::Timestamp => encoding.write_number(record.timestamp, out),
+        Field::LeaderEpoch => encoding.write_number(i64::from(leader_epoch), out),
+        Field::ProducerId => encoding.write_number(producer_id, out),
+        Field::ProducerEpoch => encoding.write_number(i64::from(producer_epoch), out),
+        Field::RecordNumber => encoding.write_number(number as i64, out),
     }
 }
 
@@ -340,8 +395,8 @@ fn length(bytes: Option<&[u8]>) -> i64 {
     bytes.map_or(-1, |bytes| bytes.len() as i64)
 }
 
-/// Writes `key=value,key=value`.
-fn write_headers(consumed: &ConsumedRecord, out: &mut Vec<u8>) {
+/// Writes all headers as `key=value,key=value`, for a `%h` without a format.
+fn write_header_list(consumed: &ConsumedRecord, out: &mut Vec<u8>) {
     for (index, (key, value)) in consumed.record.headers.iter().enumerate() {
         if index > 0 {
             out.push(b',');

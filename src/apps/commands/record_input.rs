@@ -42,7 +42,8 @@ pub enum Notation<'a> {
     Text,
     /// A field of a JSON line, with the quotes of a string.
     Json(&'a str),
-    Base64,
+    /// The final bytes, from a `_base64` field or from `--key-encoding`. No schema applies.
+    Binary,
 }
 
 impl<'a> Notation<'a> {
@@ -51,7 +52,7 @@ impl<'a> Notation<'a> {
     fn of_field(json: Option<&'a RawValue>) -> Self {
         match json {
             Some(json) => Self::Json(json.get()),
-            None => Self::Base64,
+            None => Self::Binary,
         }
     }
 }

@@ -219,9 +219,8 @@ impl Runner<'_> {
 
     /// Cleans up after a roll that has stopped early, and prints how to continue it.
     ///
-    /// The maintenance ends only if no command is pending, or if all pending commands have failed
-    /// by themselves. Otherwise, a node may still go down, and its maintenance must keep other
-    /// nodes from being stopped at the same time.
+    /// If a node may still go down, its maintenance continues, so that no other node is stopped at
+    /// the same time. Otherwise, the maintenance ends.
     async fn clean_up(&mut self, cause: &CommandError) {
         // Only give the commands time to end. Their exit statuses are checked below.
         let _ = timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.commands)).await;
@@ -229,7 +228,11 @@ impl Runner<'_> {
         let may_still_restart = match cause {
             // A command that Ctrl-C has ended may already have requested the restart.
             CommandError::Interrupted(_) => !self.commands.is_empty(),
-            _ => !self.commands.iter_mut().all(StartedCommand::has_failed),
+            // A command that is running or has succeeded may still cause a restart.
+            _ => self
+                .commands
+                .iter_mut()
+                .any(|command| !command.has_failed()),
         };
         if may_still_restart {
             let ids = join(self.commands.iter().map(|command| command.node_id), ",");
@@ -365,13 +368,16 @@ fn substitute(template: &str, node: &RollNode) -> Result<String, String> {
 
         let is_shell_variable = before.ends_with('$');
         let placeholder = values.iter().find(|(name, _)| from_brace.starts_with(name));
-        let (consumed, replacement) = match placeholder {
-            Some(&(name, value)) if !is_shell_variable => (name, safe_value(name, value, node.id)?),
+        if let Some(&(name, value)) = placeholder
+            && !is_shell_variable
+        {
+            command.push_str(safe_value(name, value, node.id)?);
+            rest = from_brace.strip_prefix(name).unwrap_or_default();
+        } else {
             // This brace starts no placeholder, so it is copied unchanged.
-            _ => ("{", "{"),
-        };
-        command.push_str(replacement);
-        rest = from_brace.strip_prefix(consumed).unwrap_or_default();
+            command.push('{');
+            rest = from_brace.strip_prefix('{').unwrap_or_default();
+        }
     }
 
     Ok(command + rest)

@@ -1,5 +1,8 @@
 //! Parses durations and times on the command line. A time is `now`, `2h` for two hours ago, or
 //! `2026-12-01T10:00`.
+//!
+//! Some options accept both times and offsets. A plain number is then an offset, so a Unix
+//! timestamp needs the prefix `@`. [`reject_timestamp_as_offset`] detects a forgotten prefix.
 
 use std::time::Duration;
 
@@ -43,27 +46,6 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     ))
 }
 
-/// Fails if an offset is after the end of all partitions and is large enough to be a Unix
-/// timestamp. The user has then probably forgotten the `@` of a time.
-pub fn check_offset(offset: i64, mut ends: impl Iterator<Item = i64>) -> Result<(), CommandError> {
-    if offset < SECONDS_MIN || ends.any(|end| offset <= end) {
-        return Ok(());
-    }
-    Err(offset_after_end(offset))
-}
-
-/// Error for an offset after the end of all partitions.
-pub fn offset_after_end(offset: i64) -> CommandError {
-    let advice = match offset {
-        MILLISECONDS_MIN.. => format!("If this is a time in milliseconds, use @{offset}"),
-        SECONDS_MIN.. => format!("If this is a time in seconds, use @{offset}000"),
-        _ => "For the end of each partition, use 'end'".to_owned(),
-    };
-    CommandError::Usage(format!(
-        "all partitions end before offset {offset}. {advice}"
-    ))
-}
-
 /// Parses a duration between 100 ms and one hour. A number without a unit is in seconds.
 pub fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
     let range = Duration::from_millis(100)..=Duration::from_secs(3600);
@@ -75,6 +57,13 @@ pub fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
 /// Parses a duration. A number without a unit is in minutes.
 pub fn parse_minutes(text: &str) -> Result<Duration, &'static str> {
     duration_or_number(text, "m").ok_or("expected a duration such as 90s or 15m")
+}
+
+/// Parses how long a command waits, up to 30 days. A number without a unit is in seconds.
+pub fn wait_time(text: &str) -> Result<Duration, &'static str> {
+    duration_or_number(text, "s")
+        .filter(|time| *time <= WAIT_MAX)
+        .ok_or("expected a duration such as 90s or 10m, at most 30d")
 }
 
 /// Parses a duration, or a number that is in `unit`.
@@ -118,11 +107,29 @@ fn date_ms(text: &str) -> Option<i64> {
     Some(zone.to_timestamp(time).ok()?.as_millisecond())
 }
 
-/// Parses a duration such as `90s` or `10m`, or a number of seconds.
-pub fn wait_time(text: &str) -> Result<Duration, &'static str> {
-    duration_or_number(text, "s")
-        .filter(|time| *time <= WAIT_MAX)
-        .ok_or("expected a duration such as 90s or 10m, at most 30d")
+/// Fails if an offset is probably a Unix timestamp without its `@`: it is large enough to be one,
+/// and is after the end of all partitions.
+pub fn reject_timestamp_as_offset(
+    offset: i64,
+    end_offsets: impl IntoIterator<Item = i64>,
+) -> Result<(), CommandError> {
+    let looks_like_timestamp = offset >= SECONDS_MIN;
+    if looks_like_timestamp && end_offsets.into_iter().all(|end| offset > end) {
+        return Err(offset_after_end(offset));
+    }
+    Ok(())
+}
+
+/// Returns the error for an offset after the end of all partitions.
+pub fn offset_after_end(offset: i64) -> CommandError {
+    let advice = match offset {
+        MILLISECONDS_MIN.. => format!("If this is a time in milliseconds, use @{offset}"),
+        SECONDS_MIN.. => format!("If this is a time in seconds, use @{offset}000"),
+        _ => "For the end of each partition, use 'end'".to_owned(),
+    };
+    CommandError::Usage(format!(
+        "all partitions end before offset {offset}. {advice}"
+    ))
 }
 
 #[cfg(test)]
@@ -131,10 +138,10 @@ mod tests {
 
     #[test]
     fn times_are_not_taken_for_offsets() {
-        assert!(check_offset(1_798_126_020_000, [0, 7].into_iter()).is_err());
-        assert!(check_offset(1_798_126_020_000, [0, 2_000_000_000_000].into_iter()).is_ok());
-        assert!(check_offset(1_798_126_020, [0, 7].into_iter()).is_err());
-        assert!(check_offset(1000, [0, 7].into_iter()).is_ok());
+        assert!(reject_timestamp_as_offset(1_798_126_020_000, [0, 7]).is_err());
+        assert!(reject_timestamp_as_offset(1_798_126_020_000, [0, 2_000_000_000_000]).is_ok());
+        assert!(reject_timestamp_as_offset(1_798_126_020, [0, 7]).is_err());
+        assert!(reject_timestamp_as_offset(1000, [0, 7]).is_ok());
         assert_eq!(parse_time("@1798126020000"), Ok(1_798_126_020_000));
     }
 

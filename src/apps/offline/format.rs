@@ -4,6 +4,9 @@
 //! A *static* quorum has its voters in `controller.quorum.voters` (`config.voters`). A *dynamic*
 //! quorum leaves that setting empty, and stores its voters in the metadata log (KIP-853).
 //! Formatting writes the first of them, the *initial voters*.
+//!
+//! [`run`] is the command. [`format_new`] and [`format_missing`] format directories for a node that
+//! is starting.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -26,7 +29,7 @@ pub struct Format {
     #[arg(long, short = 't')]
     cluster_id: String,
     #[command(flatten)]
-    options: FormatArguments,
+    arguments: FormatArguments,
     /// Print the initial metadata records, as `kafka-storage.sh` does.
     #[arg(long, hide = true)]
     print_bootstrap_metadata: bool,
@@ -82,8 +85,8 @@ impl FormatArguments {
     }
 }
 
-pub fn run(arguments: &Format) -> ExitCode {
-    match try_run(arguments) {
+pub fn run(command: &Format) -> ExitCode {
+    match try_run(command) {
         Ok(lines) => {
             for line in lines {
                 println!("{line}");
@@ -95,6 +98,43 @@ pub fn run(arguments: &Format) -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Formats the directories, and returns the lines to print.
+fn try_run(command: &Format) -> Result<Vec<String>> {
+    // Do not validate credentials and key stores here: their passwords may be available only to the
+    // service that runs the node. Startup validates them.
+    let (config, _) = config::load_for_tool(command.config.as_deref())?;
+
+    let arguments = &command.arguments;
+    let options = FormatOptions {
+        initial_voters: initial_voters(arguments, &config)?,
+        ..arguments.to_options(&config, command.cluster_id.clone())?
+    };
+
+    // Many scripts run this command with `--ignore-formatted` before each start. If a
+    // `meta.properties` is damaged, such a script fails here and never reaches the start, which
+    // would explain the damage. This command therefore runs the same check.
+    if arguments.ignore_formatted {
+        meta_copy::check_against_copies(&config).map_err(explain)?;
+    }
+    let formatted = format(&options).map_err(explain)?;
+
+    if !arguments.add_scram.is_empty() && !is_initial_controller(&config, arguments) {
+        eprintln!(
+            "Warning: --add-scram has no effect on this node. Use it for the initial controllers \
+             of a new cluster, or run 'ottla user create' in an existing one."
+        );
+    }
+
+    Ok(report(&formatted, command.print_bootstrap_metadata))
+}
+
+/// Returns whether this node is one of the first controllers of a new cluster. Only they write the
+/// initial metadata, including credentials. Other nodes fetch the metadata log from the quorum.
+fn is_initial_controller(config: &BrokerConfig, arguments: &FormatArguments) -> bool {
+    let joins_dynamic_quorum = config.voters.is_empty() && arguments.no_initial_controllers;
+    config.is_controller && !joins_dynamic_quorum
 }
 
 /// Formats the directories of a node that starts for the first time.
@@ -157,38 +197,25 @@ fn base_options(config: &BrokerConfig, cluster_id: String) -> FormatOptions {
     }
 }
 
-/// Formats the directories, and returns the lines to print.
-fn try_run(command: &Format) -> Result<Vec<String>> {
-    // Do not validate credentials and key stores here: their passwords may be available only to the
-    // service that runs the node. Startup validates them.
-    let (config, _) = config::load_for_tool(command.config.as_deref())?;
-
-    let arguments = &command.options;
-    let options = FormatOptions {
-        initial_voters: initial_voters(arguments, &config)?,
-        ..arguments.to_options(&config, command.cluster_id.clone())?
-    };
-
-    // Many scripts run this command with `--ignore-formatted` before each start. If a
-    // `meta.properties` is damaged, such a script fails here and never reaches the start, which
-    // would explain the damage. This command therefore runs the same check.
-    if arguments.ignore_formatted {
-        meta_copy::check_against_copies(&config).map_err(explain)?;
-    }
-    let formatted = format(&options).map_err(explain)?;
-
-    // Credentials are a part of the initial metadata, which only the controllers that found a
-    // cluster write to the metadata log. Other nodes fetch that log from the quorum.
-    let joins_dynamic_quorum = config.voters.is_empty() && arguments.no_initial_controllers;
-    let joins_quorum = !config.is_controller || joins_dynamic_quorum;
-    if joins_quorum && !arguments.add_scram.is_empty() {
-        eprintln!(
-            "Warning: --add-scram has no effect on this node. Use it for the initial controllers \
-             of a new cluster, or run 'ottla user create' in an existing one."
-        );
+/// Returns the output of the command, as `kafka-storage.sh` prints it.
+fn report(formatted: &Formatted, with_bootstrap_metadata: bool) -> Vec<String> {
+    if formatted.directories.is_empty() {
+        return vec!["All of the log directories are already formatted.".to_owned()];
     }
 
-    Ok(report(&formatted, command.print_bootstrap_metadata))
+    let mut lines = Vec::new();
+    if with_bootstrap_metadata {
+        lines.push(bootstrap_metadata(formatted));
+    }
+    for (directory, kind) in &formatted.directories {
+        lines.push(format!(
+            "Formatting {} {} with metadata.version {}.",
+            kind.description(),
+            directory.display(),
+            formatted.release_version
+        ));
+    }
+    lines
 }
 
 /// Formats the initial feature levels as Kafka's tool prints its `BootstrapMetadata`.
@@ -213,26 +240,6 @@ fn bootstrap_metadata(formatted: &Formatted) -> String {
     )
 }
 
-fn report(formatted: &Formatted, with_bootstrap_metadata: bool) -> Vec<String> {
-    if formatted.directories.is_empty() {
-        return vec!["All of the log directories are already formatted.".to_owned()];
-    }
-
-    let mut lines = Vec::new();
-    if with_bootstrap_metadata {
-        lines.push(bootstrap_metadata(formatted));
-    }
-    for (directory, kind) in &formatted.directories {
-        lines.push(format!(
-            "Formatting {} {} with metadata.version {}.",
-            kind.description(),
-            directory.display(),
-            formatted.release_version
-        ));
-    }
-    lines
-}
-
 fn feature_record(name: &str, level: i16) -> String {
     format!(
         "ApiMessageAndVersion(FeatureLevelRecord(name='{name}', featureLevel={level}) at version \
@@ -241,7 +248,7 @@ fn feature_record(name: &str, level: i16) -> String {
 }
 
 /// Returns the voters that the quorum option names. Fails if the option contradicts the
-/// configuration, or if the controller of a dynamic quorum has none.
+/// configuration, or if a controller of a dynamic quorum is formatted without a quorum option.
 fn initial_voters(arguments: &FormatArguments, config: &BrokerConfig) -> Result<Vec<InitialVoter>> {
     let is_static_quorum = !config.voters.is_empty();
     let names_voters = arguments.standalone || arguments.initial_controllers.is_some();

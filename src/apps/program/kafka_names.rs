@@ -55,7 +55,7 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
         return Called::Tool(ExitCode::FAILURE);
     }
 
-    if let Some(command) = to_command(&arguments) {
+    if let Some(command) = expand_alias(tool, rest) {
         return Called::Command(command);
     }
     if tool == SERVER_STOP {
@@ -81,13 +81,18 @@ fn run_client_tool(tool: &str, arguments: &[String]) -> ExitCode {
     code
 }
 
-/// Translates a tool that is an alias into the arguments of its Ottla command. Returns `None` for
-/// other tools, and the unchanged arguments if they name no tool.
+/// Returns the Ottla command line that [`run`] would select for `arguments`, without running a
+/// tool. Returns `None` if they call a tool that is not an alias of an Ottla command.
 pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
-    let Some((tool, rest)) = tool_and_arguments(arguments) else {
-        return Some(arguments.to_vec());
-    };
+    match tool_and_arguments(arguments) {
+        Some((tool, rest)) => expand_alias(tool, rest),
+        // The arguments name no Kafka tool, so they already are an Ottla command line.
+        None => Some(arguments.to_vec()),
+    }
+}
 
+/// Returns the Ottla command line for a tool and its arguments, if the tool is in [`COMMANDS`].
+fn expand_alias(tool: &str, rest: &[String]) -> Option<Vec<String>> {
     let (_, command) = COMMANDS.iter().find(|(name, _)| *name == tool)?;
     let mut words = vec!["ottla".to_owned()];
     words.extend(command.iter().copied().map(str::to_owned));
@@ -148,14 +153,15 @@ pub(super) struct InstallTools {
 /// are links to another version of this program.
 pub(super) fn install(arguments: &InstallTools) -> ExitCode {
     let names = names();
-    let directory = match &arguments.directory {
-        Some(directory) if !arguments.list => directory,
-        _ => {
-            for name in names {
-                println!("{name}");
-            }
-            return ExitCode::SUCCESS;
+    if arguments.list {
+        for name in names {
+            println!("{name}");
         }
+        return ExitCode::SUCCESS;
+    }
+    let Some(directory) = &arguments.directory else {
+        // Clap requires the directory unless `--list` is given.
+        return ExitCode::FAILURE;
     };
 
     let paths: Vec<PathBuf> = names

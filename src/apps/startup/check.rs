@@ -26,7 +26,7 @@ use ottla_offline::system_error::explain;
 use ottla_storage::dirs::{MetaProperties, lock_holder, was_closed_cleanly};
 use tokio::runtime::Runtime;
 
-use super::directories::{ConfigSource, plan_format};
+use super::directories::{ConfigSource, FormatPlan, plan_format};
 use super::serve::Serve;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -49,9 +49,34 @@ struct Findings {
     warnings: usize,
 }
 
+impl Findings {
+    fn good(&mut self, text: impl AsRef<str>) {
+        self.lines.push(format!("ok       {}", text.as_ref()));
+    }
+
+    fn note(&mut self, text: impl AsRef<str>) {
+        self.lines.push(format!("note     {}", text.as_ref()));
+    }
+
+    fn warning(&mut self, text: impl AsRef<str>) {
+        self.warnings += 1;
+        self.lines.push(format!("warning  {}", text.as_ref()));
+    }
+
+    fn problem(&mut self, text: impl AsRef<str>) {
+        // Skip duplicates, because several startup checks can fail for the same setting.
+        let line = format!("problem  {}", text.as_ref());
+        if !self.lines.contains(&line) {
+            self.problems += 1;
+            self.lines.push(line);
+        }
+    }
+}
+
 pub fn run(Check { node, queries }: &Check) -> ExitCode {
-    let findings = if queries.is_empty() {
-        Findings::of(node)
+    let checks_node = queries.is_empty();
+    let findings = if checks_node {
+        Findings::of_node(node)
     } else {
         Findings::of_queries(node, queries)
     };
@@ -59,7 +84,8 @@ pub fn run(Check { node, queries }: &Check) -> ExitCode {
 
     let problems = findings.problems;
     if problems > 0 {
-        if queries.is_empty() {
+        // A query without data does not affect the node, so this summary would be wrong for it.
+        if checks_node {
             println!(
                 "{problems} of these prevent a start or make the node or its metrics unreachable"
             );
@@ -82,21 +108,28 @@ pub fn runtime() -> std::io::Result<Runtime> {
         .build()
 }
 
+// The checks. Each `add_*` method examines one aspect of the node, and records its findings.
 impl Findings {
     /// Checks the node that `arguments` describe.
-    fn of(arguments: &Serve) -> Self {
+    fn of_node(arguments: &Serve) -> Self {
         let mut findings = Self::default();
         let container = arguments.container();
 
-        match (arguments.load(&container), runtime()) {
-            (Ok(config), Ok(runtime)) => {
+        let config = match arguments.load(&container) {
+            Ok(config) => config,
+            Err(error) => {
+                findings.add_start_error(&error);
+                return findings;
+            }
+        };
+
+        match runtime() {
+            Ok(runtime) => {
                 let source = arguments.source(&config, &container);
                 findings.add_node(&Arc::new(config), source, &runtime);
             }
-            (Err(error), _) => findings.add_start_error(&error),
-            (_, Err(error)) => findings.problem(format!("failed to start threads: {error}")),
+            Err(error) => findings.problem(format!("failed to start threads: {error}")),
         }
-
         findings
     }
 
@@ -109,94 +142,11 @@ impl Findings {
         };
 
         match loaded {
-            Ok(config) => findings.add_metrics(&config, files),
+            Ok(config) => findings.add_query_files(&config, files),
             Err(error) => findings.add_start_error(&error),
         }
 
         findings
-    }
-
-    fn add_start_error(&mut self, error: &StartError) {
-        for problem in &error.problems {
-            self.problem(problem);
-        }
-    }
-
-    /// Checks the rules of the JMX exporter, and the queries in `files`.
-    fn add_metrics(&mut self, config: &BrokerConfig, files: &[PathBuf]) {
-        let exporter_file = config.get(keys::OTTLA_METRICS_EXPORTER_FILE);
-        if exporter_file.is_empty() && files.is_empty() {
-            return;
-        }
-
-        let rules = if exporter_file.is_empty() {
-            let names = config.get(keys::OTTLA_METRICS_NAMES);
-            format!(
-                "ottla.metrics.names={names}, because no file of the JMX exporter is configured"
-            )
-        } else {
-            let version = config.get(keys::OTTLA_METRICS_EXPORTER_VERSION);
-            format!("{exporter_file} with version {version}.x of the JMX exporter")
-        };
-
-        let catalog = match Catalog::of(config) {
-            Ok(catalog) => catalog,
-            Err(error) => return self.problem(error.to_string()),
-        };
-
-        self.good(format!("the metrics have the names of {rules}"));
-        for file in files {
-            self.add_queries(&catalog, file);
-        }
-    }
-
-    fn add_queries(&mut self, catalog: &Catalog, file: &Path) {
-        let shown = file.display();
-        let report = match catalog.check_file(file) {
-            Ok(report) => report,
-            Err(error) => return self.problem(format!("{shown}: {error}")),
-        };
-
-        let checked = report.checked;
-        let with_data = checked - report.without_data.len();
-        self.note(format!(
-            "{shown}: {with_data} of {checked} queries for Kafka nodes have all of their metrics"
-        ));
-
-        for (title, selectors) in report.without_data {
-            self.problem(format!(
-                "{title}: no data for {} ({shown})",
-                Vec::from_iter(selectors).join(", ")
-            ));
-        }
-        if !report.other_metrics.is_empty() {
-            self.note(format!(
-                "{shown}: these metrics must come from other targets: {}",
-                Vec::from_iter(report.other_metrics).join(", ")
-            ));
-        }
-    }
-
-    fn good(&mut self, text: impl AsRef<str>) {
-        self.lines.push(format!("ok       {}", text.as_ref()));
-    }
-
-    fn note(&mut self, text: impl AsRef<str>) {
-        self.lines.push(format!("note     {}", text.as_ref()));
-    }
-
-    fn warning(&mut self, text: impl AsRef<str>) {
-        self.warnings += 1;
-        self.lines.push(format!("warning  {}", text.as_ref()));
-    }
-
-    fn problem(&mut self, text: impl AsRef<str>) {
-        // Skip duplicates, because several startup checks can fail for the same setting.
-        let line = format!("problem  {}", text.as_ref());
-        if !self.lines.contains(&line) {
-            self.problems += 1;
-            self.lines.push(line);
-        }
     }
 
     /// Runs all checks that need a valid configuration.
@@ -207,20 +157,21 @@ impl Findings {
         runtime: &Runtime,
     ) {
         self.add_configuration(config);
-        self.add_metrics(config, &[]);
+        self.add_exporter_rules(config);
 
         let preflight = runtime.block_on(Preflight::run(config));
         let directories = config::directories(config);
         match plan_format(config, source) {
-            Ok(Some(_)) => {
+            Ok(FormatPlan::Format { .. }) => {
                 self.note("the log directories are not formatted; the first start formats them")
             }
-            Ok(None) if preflight.refusals.is_empty() => {
-                self.add_intact_directories(config, &directories)
+            Ok(FormatPlan::AlreadyFormatted) => {
+                // If the node would refuse to start, `add_preflight` reports the reasons, and an
+                // "ok" line for its directories would contradict them.
+                if preflight.refusals.is_empty() {
+                    self.add_intact_directories(config, &directories);
+                }
             }
-            // The node is formatted but would refuse to start. `add_preflight` reports the reasons,
-            // and an "ok" line for its directories would contradict them.
-            Ok(None) => {}
             Err(error) => self.problem(error.to_string()),
         }
         for directory in &directories {
@@ -241,24 +192,6 @@ impl Findings {
         } else {
             self.good("the node is not running");
             self.add_free_ports(config, runtime);
-        }
-    }
-
-    /// Reports each directory, unless its `meta.properties` is damaged. The preflight reports
-    /// those, with the command that repairs them.
-    fn add_intact_directories(&mut self, config: &BrokerConfig, directories: &[PathBuf]) {
-        for directory in directories {
-            if meta_copy::check(config, directory).is_ok() {
-                self.add_directory(directory);
-            }
-        }
-    }
-
-    /// Checks that the ports of a stopped node can be bound.
-    fn add_free_ports(&mut self, config: &Arc<BrokerConfig>, runtime: &Runtime) {
-        match runtime.block_on(Listening::bind(config)) {
-            Ok(_) => self.good("the ports of all listeners are free"),
-            Err(error) => self.problem(explain(error).to_string()),
         }
     }
 
@@ -283,6 +216,57 @@ impl Findings {
         }
         if let Some(note) = config.ignored_settings_note() {
             self.note(note);
+        }
+    }
+
+    fn add_start_error(&mut self, error: &StartError) {
+        for problem in &error.problems {
+            self.problem(problem);
+        }
+    }
+
+    /// Checks the rules of the JMX exporter, if a file with such rules is configured.
+    fn add_exporter_rules(&mut self, config: &BrokerConfig) {
+        if config.get(keys::OTTLA_METRICS_EXPORTER_FILE).is_empty() {
+            return;
+        }
+
+        match Catalog::of(config) {
+            Ok(_) => self.add_metric_names(config),
+            Err(error) => self.problem(error.to_string()),
+        }
+    }
+
+    /// Reports which setting determines the names of the metrics.
+    fn add_metric_names(&mut self, config: &BrokerConfig) {
+        let exporter_file = config.get(keys::OTTLA_METRICS_EXPORTER_FILE);
+        let rules = if exporter_file.is_empty() {
+            let names = config.get(keys::OTTLA_METRICS_NAMES);
+            format!(
+                "ottla.metrics.names={names}, because no file of the JMX exporter is configured"
+            )
+        } else {
+            let version = config.get(keys::OTTLA_METRICS_EXPORTER_VERSION);
+            format!("{exporter_file} with version {version}.x of the JMX exporter")
+        };
+        self.good(format!("the metrics have the names of {rules}"));
+    }
+
+    /// Reports each directory, unless its `meta.properties` is damaged. The preflight reports
+    /// those, with the command that repairs them.
+    fn add_intact_directories(&mut self, config: &BrokerConfig, directories: &[PathBuf]) {
+        for directory in directories {
+            if meta_copy::check(config, directory).is_ok() {
+                self.add_directory(directory);
+            }
+        }
+    }
+
+    /// Checks that the ports of a stopped node can be bound.
+    fn add_free_ports(&mut self, config: &Arc<BrokerConfig>, runtime: &Runtime) {
+        match runtime.block_on(Listening::bind(config)) {
+            Ok(_) => self.good("the ports of all listeners are free"),
+            Err(error) => self.problem(explain(error).to_string()),
         }
     }
 
@@ -373,6 +357,46 @@ impl Findings {
                      not respond from here: {error}"
                 )),
             }
+        }
+    }
+
+    /// Checks the queries in each file, if the metrics of the node can be determined.
+    fn add_query_files(&mut self, config: &BrokerConfig, files: &[PathBuf]) {
+        match Catalog::of(config) {
+            Ok(catalog) => {
+                self.add_metric_names(config);
+                for file in files {
+                    self.add_queries(&catalog, file);
+                }
+            }
+            Err(error) => self.problem(error.to_string()),
+        }
+    }
+
+    fn add_queries(&mut self, catalog: &Catalog, file: &Path) {
+        let shown = file.display();
+        let report = match catalog.check_file(file) {
+            Ok(report) => report,
+            Err(error) => return self.problem(format!("{shown}: {error}")),
+        };
+
+        let checked = report.checked;
+        let with_data = checked - report.without_data.len();
+        self.note(format!(
+            "{shown}: {with_data} of {checked} queries for Kafka nodes have all of their metrics"
+        ));
+
+        for (title, selectors) in report.without_data {
+            self.problem(format!(
+                "{title}: no data for {} ({shown})",
+                Vec::from_iter(selectors).join(", ")
+            ));
+        }
+        if !report.other_metrics.is_empty() {
+            self.note(format!(
+                "{shown}: these metrics must come from other targets: {}",
+                Vec::from_iter(report.other_metrics).join(", ")
+            ));
         }
     }
 }

@@ -82,16 +82,20 @@ impl Serve {
     /// Returns the settings from the container's environment, or empty settings if the node does
     /// not run in container mode.
     pub fn container(&self) -> Container {
-        match self.file() {
-            None if self.reads_variables || Container::is_image() => self.translate_variables(),
-            // A start script in the image may pass the file of a broker that expects ZooKeeper. It
-            // is translated only without overrides, because one of them could name a different
-            // ZooKeeper.
-            Some(file) if Container::is_image() && self.overrides.is_empty() => {
-                Container::of_zookeeper_file(file).unwrap_or_default()
+        let Some(file) = self.file() else {
+            if self.reads_variables || Container::is_image() {
+                return self.translate_variables();
             }
-            _ => Container::default(),
+            return Container::default();
+        };
+
+        // With a file, the variables are not read. But a start script in the image may pass the
+        // file of a broker that expects ZooKeeper, which has to be translated. That is done only
+        // without overrides, because one of them could name a different ZooKeeper.
+        if Container::is_image() && self.overrides.is_empty() {
+            return Container::of_zookeeper_file(file).unwrap_or_default();
         }
+        Container::default()
     }
 
     /// Translates the environment variables of this process to settings.
@@ -125,6 +129,9 @@ impl Serve {
 
     /// Returns where the configuration came from, which decides whether new directories are
     /// formatted.
+    ///
+    /// A file or variables count as a source only if they define the node or its cluster. Settings
+    /// that merely tune the default node, such as a retention time, do not.
     pub(crate) fn source<'a>(
         &'a self,
         config: &BrokerConfig,
@@ -135,29 +142,18 @@ impl Serve {
             return ConfigSource::Variables(container);
         }
 
-        // Settings without any of these keys describe no cluster. The node then uses its default
-        // directory and cluster id.
-        let has_roles_or_log_dirs = ["process.roles", "log.dirs", "log.dir"]
+        let defines_node = ["process.roles", "log.dirs", "log.dir"]
             .iter()
             .any(|key| config.is_set(key));
+        // If the container has no settings at all, those keys have come from `--override`.
+        let container_defines_node = defines_node && container.is_configured();
 
-        if let Some(file) = self.file() {
-            return if has_roles_or_log_dirs {
-                ConfigSource::File(file)
-            } else {
-                ConfigSource::Nothing
-            };
-        }
-
-        // Command-line overrides can also set these keys, so the container must have settings of
-        // its own.
-        let container_defines_node = has_roles_or_log_dirs && container.is_configured();
-        // Even with the default directory, variables can specify the cluster id, topics or SCRAM
-        // users.
-        if container_defines_node || container.describes_cluster() {
-            ConfigSource::Variables(container)
-        } else {
-            ConfigSource::Nothing
+        match self.file() {
+            Some(file) if defines_node => ConfigSource::File(file),
+            None if container_defines_node || container.describes_cluster() => {
+                ConfigSource::Variables(container)
+            }
+            _ => ConfigSource::Nothing,
         }
     }
 }

@@ -73,7 +73,7 @@ pub fn run(command: &Strimzi) -> ExitCode {
     match command {
         Strimzi::Run => serve::run_with(LogFormat::Text, start),
         Strimzi::Check => serve::run_with(LogFormat::Text, || {
-            load().map(|_| println!("Ottla supports this configuration."))
+            load_config().map(|_| println!("Ottla supports this configuration."))
         }),
         Strimzi::Ready => match is_ready() {
             Ok(()) => ExitCode::SUCCESS,
@@ -91,7 +91,7 @@ pub fn run(command: &Strimzi) -> ExitCode {
 /// (`/started`). A dedicated controller only has to run (`/live`): it must be ready without a
 /// quorum, or it could not be repaired.
 fn is_ready() -> Result<()> {
-    let settings = settings()?;
+    let settings = unresolved_settings()?;
     let roles = settings.get(keys::PROCESS_ROLES.name());
     let is_broker = roles.is_some_and(|roles| roles.contains("broker"));
 
@@ -100,14 +100,14 @@ fn is_ready() -> Result<()> {
 }
 
 fn start() -> Result<()> {
-    log4j::follow(path("log4j2.properties"));
-    let config = load()?;
+    log4j::follow(config_map_path("log4j2.properties"));
+    let config = load_config()?;
     if is_enabled("STRIMZI_JMX_ENABLED") {
         warn!("spec.kafka.jmxOptions has no effect, because Ottla has no JMX port");
     }
 
-    let cluster_id = read("cluster.id")?;
-    let metadata_version = read("metadata.version")?;
+    let cluster_id = read_config_map_file("cluster.id")?;
+    let metadata_version = read_config_map_file("metadata.version")?;
     format::format_missing(&config, cluster_id, metadata_version)?;
     move_metadata_log(&config)
         .map_err(|error| anyhow!("failed to move the metadata log to metadata.log.dir: {error}"))?;
@@ -116,12 +116,12 @@ fn start() -> Result<()> {
         host: String::new(),
         port: AGENT_PORT,
     };
-    let file = path("server.config");
+    let file = config_map_path("server.config");
     serve::run_node(config, ConfigSource::File(&file), Some(agent))
 }
 
 /// Loads `server.config`, with defaults for the settings that only Ottla has.
-fn load() -> Result<BrokerConfig> {
+fn load_config() -> Result<BrokerConfig> {
     let mut defaults = vec![
         (keys::OTTLA_PROBE_LISTENERS.name(), PROBES.to_owned()),
         // Strimzi formats each empty volume, even one that replaces the lost volume of a voter.
@@ -131,7 +131,7 @@ fn load() -> Result<BrokerConfig> {
             "true".to_owned(),
         ),
     ];
-    defaults.extend(metrics_defaults(&settings()?));
+    defaults.extend(metrics_defaults(&unresolved_settings()?));
 
     let container = ContainerSettings {
         defaults: defaults
@@ -140,7 +140,7 @@ fn load() -> Result<BrokerConfig> {
             .collect(),
         ..ContainerSettings::default()
     };
-    config::load_with(Some(&path("server.config")), &[], &container)
+    config::load_with(Some(&config_map_path("server.config")), &[], &container)
         .map_err(|error| with_advice(&error.to_string()))
 }
 
@@ -192,19 +192,19 @@ fn is_enabled(variable: &str) -> bool {
 }
 
 /// Returns the path of a file in the ConfigMap of the pod.
-fn path(name: &str) -> PathBuf {
+fn config_map_path(name: &str) -> PathBuf {
     Path::new(CONFIG_DIR).join(name)
 }
 
-fn read(name: &str) -> Result<String> {
-    let text = fs::read_to_string(path(name))
+fn read_config_map_file(name: &str) -> Result<String> {
+    let text = fs::read_to_string(config_map_path(name))
         .map_err(|error| anyhow!("cannot read {CONFIG_DIR}/{name}: {error}"))?;
     Ok(text.trim().to_owned())
 }
 
 /// Returns the entries of `server.config`, without requests for the Secrets that they refer to.
-fn settings() -> Result<BTreeMap<String, String>> {
-    let entries = properties::parse(&read("server.config")?)?.into_iter();
+fn unresolved_settings() -> Result<BTreeMap<String, String>> {
+    let entries = properties::parse(&read_config_map_file("server.config")?)?.into_iter();
     Ok(entries.map(|entry| (entry.key, entry.value)).collect())
 }
 
@@ -212,6 +212,10 @@ fn settings() -> Result<BTreeMap<String, String>> {
 ///
 /// This happens after a user has set `kraftMetadata` on another volume. Strimzi's own start script
 /// deletes the old log in this case, and so loses the vote that this node has cast.
+///
+/// A rename cannot cross volumes. The log is therefore copied to a staging directory on the new
+/// volume, which is then renamed to the target. The source is renamed before it is deleted, so that
+/// a later start cannot find a partly deleted log.
 fn move_metadata_log(config: &BrokerConfig) -> Result<()> {
     let target = config.metadata_log_dir.join(METADATA_LOG);
     let mut candidates = config.log_dirs.iter().map(|dir| dir.join(METADATA_LOG));
@@ -226,29 +230,33 @@ fn move_metadata_log(config: &BrokerConfig) -> Result<()> {
         target.display()
     );
 
-    // Both temporary directories are next to a log directory, not inside it. They are therefore on
-    // the right volume for a rename, but no node takes them for a partition.
-    let log_dir = source.parent().unwrap_or(&source);
-    let copy = config.metadata_log_dir.with_extension("moved-metadata");
-    let moved = log_dir.with_extension("moved-metadata");
+    let source_log_dir = source.parent().unwrap_or(&source);
+    let staging_dir = temporary_dir_beside(&config.metadata_log_dir);
+    let trash_dir = temporary_dir_beside(source_log_dir);
 
     // Remove the remains of an interrupted move, and a target that was only formatted.
-    for leftover in [&copy, &moved, &target] {
+    for leftover in [&staging_dir, &trash_dir, &target] {
         if leftover.exists() {
             fs::remove_dir_all(leftover)?;
         }
     }
 
-    // The copy is durable before it gets its final name, and that name is durable before the source
-    // loses its own. A crash therefore always leaves a complete log.
-    copy_durably(&source, &copy)?;
-    fs::rename(&copy, &target)?;
+    // Each step is durable before the next one begins, so a crash always leaves a complete log.
+    copy_durably(&source, &staging_dir)?;
+    fs::rename(&staging_dir, &target)?;
     sync(&config.metadata_log_dir)?;
-    fs::rename(&source, &moved)?;
-    sync(log_dir)?;
+
+    fs::rename(&source, &trash_dir)?;
+    sync(source_log_dir)?;
     info!(from = %source.display(), to = %target.display(), "moved the metadata log");
 
-    Ok(fs::remove_dir_all(moved)?)
+    Ok(fs::remove_dir_all(trash_dir)?)
+}
+
+/// Returns a path next to a log directory. It is on the same volume, but not inside the log
+/// directory, where a node would take it for a partition.
+fn temporary_dir_beside(log_dir: &Path) -> PathBuf {
+    log_dir.with_extension("moved-metadata")
 }
 
 /// Copies the files of `source` to the new directory `target`, and syncs them and the directory.

@@ -47,6 +47,13 @@ struct Nodes {
     controller: Option<Node>,
 }
 
+/// The state of a broker in the metadata of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BrokerState {
+    Active,
+    Fenced,
+}
+
 impl Cluster {
     /// Starts this number of brokers. When this returns, all of them serve clients and list each
     /// other in their metadata.
@@ -72,7 +79,7 @@ impl Cluster {
             .map(|_| reserve_port())
             .collect::<Result<Vec<_>>>()?;
 
-        let settings = ClusterSettings {
+        let cluster_settings = ClusterSettings {
             brokers,
             controller_id: if brokers == 1 { 1 } else { CONTROLLER_ID },
             controller_address: controller_port.address,
@@ -81,28 +88,7 @@ impl Cluster {
         };
         let clock = Arc::<AdvancedClock>::default();
         let faults = Arc::<Faults>::default();
-        let cluster_id = uuid_to_string(Uuid::new_v4());
-        let format = |id, client_address| {
-            let config = settings.config(id, client_address)?;
-            // All nodes have the same overrides, so their notices are logged only once.
-            if id == 1 {
-                for notice in config.notices() {
-                    warn!("{notice}");
-                }
-            }
-            Node::format(config, &cluster_id, clock.clone(), faults.clone())
-        };
-
-        let mut nodes = Nodes {
-            brokers: Vec::new(),
-            controller: None,
-        };
-        for (id, port) in (1..).zip(&client_ports) {
-            nodes.brokers.push(format(id, Some(port.address))?);
-        }
-        if brokers > 1 {
-            nodes.controller = Some(format(CONTROLLER_ID, None)?);
-        }
+        let mut nodes = Nodes::format(&cluster_settings, &client_ports, &clock, &faults)?;
         nodes.start()?;
 
         Ok(Self {
@@ -171,7 +157,7 @@ impl Cluster {
         }
 
         nodes.brokers[index].start()?;
-        nodes.wait_for_broker(broker_id, true)
+        nodes.wait_for_broker(broker_id, BrokerState::Active)
     }
 
     /// Adds a fault for the requests that clients send from now on. If several faults match a
@@ -224,6 +210,41 @@ impl Cluster {
 }
 
 impl Nodes {
+    /// Formats a broker for each client port, and a separate controller if there are several.
+    fn format(
+        settings: &ClusterSettings<'_>,
+        client_ports: &[ReservedPort],
+        clock: &Arc<AdvancedClock>,
+        faults: &Arc<Faults>,
+    ) -> Result<Self> {
+        let cluster_id = uuid_to_string(Uuid::new_v4());
+        let format_node = |config| Node::format(config, &cluster_id, clock.clone(), faults.clone());
+
+        let mut brokers = Vec::new();
+        for (id, port) in (1..).zip(client_ports) {
+            let config = settings.config(id, Some(port.address))?;
+            // All nodes have the same overrides, so their notices are logged only once.
+            if id == 1 {
+                for notice in config.notices() {
+                    warn!("{notice}");
+                }
+            }
+            brokers.push(format_node(config)?);
+        }
+
+        let controller = if brokers.len() > 1 {
+            let config = settings.config(CONTROLLER_ID, None)?;
+            Some(format_node(config)?)
+        } else {
+            None
+        };
+
+        Ok(Self {
+            brokers,
+            controller,
+        })
+    }
+
     /// Starts the controller, and then all brokers in parallel. Waits until each broker lists all
     /// others as active.
     fn start(&mut self) -> Result<()> {
@@ -246,7 +267,7 @@ impl Nodes {
         })?;
 
         for node in &self.brokers {
-            self.wait_for_broker(node.id(), true)?;
+            self.wait_for_broker(node.id(), BrokerState::Active)?;
         }
         Ok(())
     }
@@ -260,11 +281,12 @@ impl Nodes {
         if let Some(controller) = &self.controller {
             controller.fence(id)?;
         }
-        self.wait_for_broker(id, false)
+        self.wait_for_broker(id, BrokerState::Fenced)
     }
 
-    /// Waits until the metadata of each running broker shows broker `id` as active, or as fenced.
-    fn wait_for_broker(&self, id: i32, is_active: bool) -> Result<()> {
+    /// Waits until the metadata of each running broker shows broker `id` in this state.
+    fn wait_for_broker(&self, id: i32, state: BrokerState) -> Result<()> {
+        let is_active = state == BrokerState::Active;
         for node in &self.brokers {
             node.wait_for_broker(id, is_active)?;
         }

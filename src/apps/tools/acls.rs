@@ -46,6 +46,14 @@ const OPTIONS: &str = "\
 /// ACL entries, grouped by the resource that they apply to.
 type AclsByResource = BTreeMap<ResourcePattern, BTreeSet<AclEntry>>;
 
+/// How the command line selects the operations of the ACLs.
+enum OperationSource {
+    /// `--producer` or `--consumer`, whose operations depend on the type of resource.
+    Roles,
+    /// `--operation` or its default, which applies to every resource.
+    Explicit(Vec<Operation>),
+}
+
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let options = Options::parse(
         "Manages the access control lists of a cluster.",
@@ -82,20 +90,27 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     options.exclude("consumer", &["operation", "deny-principal", "deny-host"])?;
 
     let has = |name| options.has(name);
-    let problem = if has("principal") && !has("list") {
-        "--principal requires --list."
-    } else if has("producer") && !has("topic") {
-        "--producer requires --topic."
-    } else if has("idempotent") && !has("producer") {
-        "--idempotent requires --producer."
-    } else if has("consumer") && !(has("topic") && has("group")) {
-        "--consumer requires --topic and --group."
-    } else if has("consumer") && !has("producer") && (has("cluster") || has("transactional-id")) {
-        "--consumer cannot be used with --cluster or --transactional-id."
-    } else {
-        return Ok(());
-    };
-    Err(options.usage(problem))
+    if has("principal") && !has("list") {
+        return Err(options.usage("--principal requires --list."));
+    }
+    if has("producer") && !has("topic") {
+        return Err(options.usage("--producer requires --topic."));
+    }
+    if has("idempotent") && !has("producer") {
+        return Err(options.usage("--idempotent requires --producer."));
+    }
+    if has("consumer") && !(has("topic") && has("group")) {
+        return Err(options.usage("--consumer requires --topic and --group."));
+    }
+
+    let is_only_consumer = has("consumer") && !has("producer");
+    let has_producer_resource = has("cluster") || has("transactional-id");
+    if is_only_consumer && has_producer_resource {
+        return Err(
+            options.usage("--consumer cannot be used with --cluster or --transactional-id.")
+        );
+    }
+    Ok(())
 }
 
 async fn add(options: &Options) -> Result<(), Stop> {
@@ -226,16 +241,17 @@ fn indented_lines(entries: impl IntoIterator<Item = impl Display>) -> String {
 /// Returns the ACL entries that the options describe, by resource. The entries are empty if no
 /// principal is given.
 fn requested_acls(options: &Options) -> Result<AclsByResource, Stop> {
-    let has_role = options.has("producer") || options.has("consumer");
-    let explicit_operations = if has_role {
-        Vec::new()
+    let operation_source = if options.has("producer") || options.has("consumer") {
+        OperationSource::Roles
     } else {
-        operations(options)?
+        OperationSource::Explicit(operations(options)?)
     };
 
-    // An invalid principal is reported before an invalid resource.
+    // `entries` parses the principals later. They are validated here already, so that an invalid
+    // principal is reported before an invalid resource.
     principals(options, "allow-principal")?;
     principals(options, "deny-principal")?;
+
     let resources = resources(options)?;
     if resources.is_empty() {
         return Err(options.usage(
@@ -247,10 +263,9 @@ fn requested_acls(options: &Options) -> Result<AclsByResource, Stop> {
     let mut acls = AclsByResource::new();
     for resource in resources {
         let resource_type = resource.resource_type;
-        let operations = if has_role {
-            role_operations(options, resource_type)
-        } else {
-            explicit_operations.clone()
+        let operations = match &operation_source {
+            OperationSource::Roles => role_operations(options, resource_type),
+            OperationSource::Explicit(operations) => operations.clone(),
         };
         // The roles imply no operations for some resource types.
         if operations.is_empty() {

@@ -13,6 +13,9 @@
 //!
 //! A deprecated option is stored under the name of its replacement. [`Options::deprecated`] returns
 //! both names, so that the tool can print a warning.
+//!
+//! In the table of a tool with subcommands, a line without dashes defines a subcommand. The options
+//! below it, up to the next such line, belong to that subcommand.
 
 use std::fmt::Write as _;
 use std::iter::Peekable;
@@ -52,14 +55,29 @@ enum Argument {
 impl Entry {
     /// Parses a table. The columns are separated by two or more spaces, and lines with an empty
     /// first column continue the previous one.
-    fn parse_all(table: &'static str) -> Vec<Self> {
+    fn parse_table(table: &'static str) -> Vec<Self> {
         let mut entries: Vec<Self> = Vec::new();
         for line in table.lines() {
-            match (line.split_once("  "), entries.last_mut()) {
-                (Some(("", _)), Some(last)) => last.help += &format!("\n{line}"),
-                (Some((usage, help)), _) => entries.push(Self::new(usage, help.trim_start())),
-                (None, _) => debug_assert!(false, "option without a description: {line}"),
+            let Some((usage, help)) = line.split_once("  ") else {
+                debug_assert!(false, "option without a description: {line}");
+                continue;
+            };
+
+            let is_continuation = usage.is_empty();
+            if is_continuation && let Some(previous) = entries.last_mut() {
+                previous.help += &format!("\n{line}");
+            } else {
+                entries.push(Self::new(usage, help.trim_start()));
             }
+        }
+        entries
+    }
+
+    /// Returns the entries of all `tables`, followed by those of the `built_in` tables.
+    fn parse_tables(tables: &[&'static str], built_in: &[&'static str]) -> Vec<Self> {
+        let mut entries = Vec::new();
+        for &table in tables.iter().chain(built_in) {
+            entries.extend(Self::parse_table(table));
         }
         entries
     }
@@ -94,6 +112,32 @@ impl Entry {
     }
 }
 
+/// A subcommand, and the options that follow it in its table.
+struct Subcommand {
+    name: &'static str,
+    help: String,
+    options: Vec<Entry>,
+}
+
+impl Subcommand {
+    /// Parses a table that begins with a subcommand.
+    fn parse_table(table: &'static str) -> Vec<Self> {
+        let mut subcommands: Vec<Self> = Vec::new();
+        for entry in Entry::parse_table(table) {
+            if entry.is_command() {
+                subcommands.push(Self {
+                    name: entry.name,
+                    help: entry.help,
+                    options: Vec::new(),
+                });
+            } else if let Some(subcommand) = subcommands.last_mut() {
+                subcommand.options.push(entry);
+            }
+        }
+        subcommands
+    }
+}
+
 /// Parsed command line.
 #[derive(Debug)]
 pub struct Options {
@@ -116,14 +160,11 @@ impl Options {
         tables: &[&'static str],
         arguments: &[String],
     ) -> Result<Self, Stop> {
-        let definitions = tables
-            .iter()
-            .chain(&[HELP, VERSION])
-            .flat_map(|table| Entry::parse_all(table))
-            .collect();
+        let definitions = Entry::parse_tables(tables, &[HELP, VERSION]);
         let mut options = Self::new(description, definitions);
-        // Most of Kafka's tools treat an empty command line and `--help` as usage errors. The
-        // description stands in for the error message, and is printed only once.
+
+        // Most of Kafka's tools treat an empty command line and `--help` as usage errors. There is
+        // no mistake to name in these cases, so the message is the description of the tool.
         if arguments.is_empty() {
             return Err(options.usage(description));
         }
@@ -164,70 +205,43 @@ impl Options {
         shared: &[&'static str],
         arguments: &[String],
     ) -> Result<(&'static str, Self), Stop> {
-        let entries = Entry::parse_all(commands);
-        let command_list: String = entries
-            .iter()
-            .filter(|entry| entry.is_command())
-            .map(|command| format!("\n  {:26}  {}", command.name, command.help))
-            .collect();
-        let description = format!("{description}\n\nCommands:{command_list}");
+        let subcommands = Subcommand::parse_table(commands);
+        let shared_options = Entry::parse_tables(shared, &[COMMAND_HELP]);
 
         // Options can precede the subcommand, so the arguments are first read with the options of
-        // all subcommands. `take_command` then rejects options that the chosen subcommand lacks.
-        let shared: Vec<Entry> = shared
-            .iter()
-            .chain(&[COMMAND_HELP])
-            .flat_map(|table| Entry::parse_all(table))
-            .collect();
-        let mut definitions = shared.clone();
-        // Several subcommands can have the same option. The usage text lists it once.
-        for option in entries.iter().filter(|entry| !entry.is_command()) {
-            if !definitions
-                .iter()
-                .any(|defined| defined.name == option.name)
-            {
-                definitions.push(option.clone());
-            }
-        }
-
-        let mut options = Self::new(&description, definitions);
+        // all subcommands.
+        let description = describe_with_subcommands(description, &subcommands);
+        let mut options = Self::new(&description, all_options(&shared_options, &subcommands));
         options.read(arguments)?;
         if options.has("help") {
             return Err(Stop::Help(options.usage_text()));
         }
 
-        let command = options.take_command(&entries, &shared)?;
-        Ok((command, options))
+        // Now that the subcommand is known, reject the options that belong only to other ones.
+        let subcommand = options.take_subcommand(&subcommands)?;
+        for &(name, _) in &options.given {
+            if !defines(&shared_options, name) && !defines(&subcommand.options, name) {
+                return Err(options.usage(format!("unrecognized arguments: '--{name}'")));
+            }
+        }
+
+        Ok((subcommand.name, options))
     }
 
-    /// Removes the subcommand from [`Self::rest`] and returns its name. Fails if the command line
-    /// has an option of another subcommand.
-    fn take_command(&mut self, commands: &[Entry], shared: &[Entry]) -> Result<&'static str, Stop> {
+    /// Removes the first argument from [`Self::rest`], and returns the subcommand that it names.
+    fn take_subcommand<'a>(
+        &mut self,
+        subcommands: &'a [Subcommand],
+    ) -> Result<&'a Subcommand, Stop> {
         if self.rest.is_empty() {
             return Err(self.usage("too few arguments"));
         }
+
         let name = self.rest.remove(0);
-
-        // The options of a subcommand are the entries between its line and the next subcommand.
-        let mut entries = commands
+        subcommands
             .iter()
-            .skip_while(|entry| !(entry.is_command() && entry.name == name));
-        let Some(command) = entries.next() else {
-            return Err(self.usage(format!("invalid choice: '{name}'")));
-        };
-
-        let command_options = entries.take_while(|entry| !entry.is_command());
-        let allowed: Vec<&str> = shared
-            .iter()
-            .chain(command_options)
-            .map(|option| option.name)
-            .collect();
-        for (option, _) in &self.given {
-            if !allowed.contains(option) {
-                return Err(self.usage(format!("unrecognized arguments: '--{option}'")));
-            }
-        }
-        Ok(command.name)
+            .find(|subcommand| subcommand.name == name)
+            .ok_or_else(|| self.usage(format!("invalid choice: '{name}'")))
     }
 
     fn new(description: &str, definitions: Vec<Entry>) -> Self {
@@ -294,10 +308,15 @@ impl Options {
     }
 
     /// Fails if the option `name` is given under both its current and its deprecated name.
-    /// Repeating the same name is allowed.
+    /// `is_deprecated` tells which of them the argument that is being read uses.
     fn check_same_spelling(&self, name: &str, is_deprecated: bool) -> Result<(), Stop> {
-        let was_deprecated = self.deprecated().any(|(_, new)| new == name);
-        if self.has(name) && is_deprecated != was_deprecated {
+        let is_first_use = !self.has(name);
+        if is_first_use {
+            return Ok(());
+        }
+
+        let earlier_use_is_deprecated = self.deprecated().any(|(_old, new)| new == name);
+        if is_deprecated != earlier_use_is_deprecated {
             return Err(self.usage(format!(
                 "--{name} and its deprecated name exclude each other."
             )));
@@ -422,6 +441,34 @@ impl Options {
         }
         usage
     }
+}
+
+/// Returns the description of a tool, followed by the list of its subcommands.
+fn describe_with_subcommands(description: &str, subcommands: &[Subcommand]) -> String {
+    let mut text = format!("{description}\n\nCommands:");
+    for subcommand in subcommands {
+        text += &format!("\n  {:26}  {}", subcommand.name, subcommand.help);
+    }
+    text
+}
+
+/// Returns the shared options and those of all subcommands. An option that several subcommands have
+/// is included once, so that the usage text does not repeat it.
+fn all_options(shared_options: &[Entry], subcommands: &[Subcommand]) -> Vec<Entry> {
+    let mut options = shared_options.to_vec();
+    for subcommand in subcommands {
+        for option in &subcommand.options {
+            if !defines(&options, option.name) {
+                options.push(option.clone());
+            }
+        }
+    }
+    options
+}
+
+/// Returns whether one of the entries defines the option `name`.
+fn defines(entries: &[Entry], name: &str) -> bool {
+    entries.iter().any(|entry| entry.name == name)
 }
 
 /// Returns the name if the argument is an option. A single dash stands for standard input, and

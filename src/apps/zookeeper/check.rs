@@ -23,10 +23,10 @@ use ottla_metadata::Image;
 use serde::Deserialize;
 
 use crate::findings::{Findings, abbreviated};
-use crate::import::Import;
+use crate::import::{Import, Stage};
 use crate::new_config::{MARKER, NewConfig, endpoint, voter_list};
 use crate::old_broker::{self, OldBroker};
-use crate::records::{Conversion, OriginalEpochs, brokers_with_replicas};
+use crate::records::{ConfigZnode, Conversion, OriginalEpochs, brokers_with_replicas};
 use crate::znodes::{BROKERS, Znodes, parse};
 
 const FIRST_CONTROLLER_PORT: u16 = 9093;
@@ -92,6 +92,7 @@ impl Check {
             None => old_broker::id(&old)?,
         };
 
+        // Convert the metadata, as the export will.
         let mut findings = Findings::default();
         let Conversion {
             cluster_id,
@@ -101,8 +102,12 @@ impl Check {
             ..
         } = Conversion::run(&znodes, &secrets, self.old.min_leader_epoch, &mut findings)?;
         let brokers = registrations(&znodes)?;
-        self.check_brokers(&brokers, &image, &undecoded, &mut findings)?;
+        let with_replicas = brokers_with_replicas(&image);
+        note_other_secrets(&undecoded, &with_replicas, &mut findings);
+        self.check_controller_id_unused(&brokers, &with_replicas)?;
+        self.check_absent_brokers(&brokers, &with_replicas, &image, &mut findings)?;
 
+        // Convert the configuration of this node.
         let old_file = fs::read(&self.old.path)?;
         let mut config = NewConfig::new(&old_file, &self.old.overrides, old)?;
         add_dynamic_settings(&mut config, &znodes, node_id, &secrets, &mut findings);
@@ -120,49 +125,51 @@ impl Check {
         let path = self.write_config(&config, scratch.path())?;
         print_summary(&cluster_id, &image, node_id, &voters);
 
+        // Rehearse the remaining steps with the converted metadata and configuration.
         check_import_and_start(&path, &cluster_id, image, &original_epochs, &mut findings).await;
         findings.report()?;
         eprintln!("no problems found");
         Ok(())
     }
 
-    /// Compares the running `brokers` with those that have replicas. `undecoded` are the brokers
-    /// whose passwords could not be decoded.
-    fn check_brokers(
+    /// Fails if a broker has the id of `--dedicated-controller`.
+    fn check_controller_id_unused(
         &self,
-        brokers: &BTreeMap<i32, Registration>,
-        image: &Image,
-        undecoded: &BTreeSet<i32>,
-        findings: &mut Findings,
+        running: &BTreeMap<i32, Registration>,
+        with_replicas: &BTreeSet<i32>,
     ) -> Result<()> {
-        let with_replicas = brokers_with_replicas(image);
-        for id in undecoded.intersection(&with_replicas) {
-            findings.note(format!(
-                "broker {id} has another password.encoder.secret. The export needs its file: \
-                 --secret-from FILE"
-            ));
-        }
-
         if let Some(node_id) = self.dedicated_controller {
-            let is_taken = with_replicas.contains(&node_id) || brokers.contains_key(&node_id);
+            let is_taken = with_replicas.contains(&node_id) || running.contains_key(&node_id);
             ensure!(!is_taken, "a broker has the id {node_id}");
         }
+        Ok(())
+    }
 
-        let absent: Vec<_> = with_replicas
-            .into_iter()
-            .filter(|id| !brokers.contains_key(id))
+    /// Notes the brokers that have replicas but are not running. Such brokers are an error without
+    /// `--controllers`: each node chooses the voters among the running brokers, so the nodes could
+    /// choose different ones.
+    fn check_absent_brokers(
+        &self,
+        running: &BTreeMap<i32, Registration>,
+        with_replicas: &BTreeSet<i32>,
+        image: &Image,
+        findings: &mut Findings,
+    ) -> Result<()> {
+        let absent: Vec<i32> = with_replicas
+            .iter()
+            .copied()
+            .filter(|id| !running.contains_key(id))
             .collect();
-        if !absent.is_empty() {
-            // Each node chooses the voters among the running brokers, so the nodes could otherwise
-            // choose different ones.
-            ensure!(
-                !self.controllers.is_empty(),
-                "the brokers {absent:?} are not running. Start them, or choose the controllers \
-                 with --controllers"
-            );
-            note_absent_brokers(&absent, image, findings);
+        if absent.is_empty() {
+            return Ok(());
         }
 
+        ensure!(
+            !self.controllers.is_empty(),
+            "the brokers {absent:?} are not running. Start them, or choose the controllers with \
+             --controllers"
+        );
+        note_absent_brokers(&absent, image, findings);
         Ok(())
     }
 
@@ -192,8 +199,22 @@ impl Check {
     }
 }
 
-/// Adds the dynamic settings of a node to `config`. They take precedence over the defaults of the
-/// cluster.
+/// Notes the brokers with replicas whose passwords the secrets of this broker do not decode.
+fn note_other_secrets(
+    undecoded: &BTreeSet<i32>,
+    with_replicas: &BTreeSet<i32>,
+    findings: &mut Findings,
+) {
+    for id in undecoded.intersection(with_replicas) {
+        findings.note(format!(
+            "broker {id} has another password.encoder.secret. The export needs its file: \
+             --secret-from FILE"
+        ));
+    }
+}
+
+/// Adds the dynamic defaults of the cluster to `config`, and then the dynamic settings of the node,
+/// which override them.
 fn add_dynamic_settings(
     config: &mut NewConfig,
     znodes: &Znodes,
@@ -202,11 +223,11 @@ fn add_dynamic_settings(
     findings: &mut Findings,
 ) {
     for name in ["<default>", &node_id.to_string()] {
-        let added = match znodes.json(&format!("/config/brokers/{name}")) {
-            Ok(dynamic) => config.add_dynamic(dynamic.unwrap_or_default(), secrets),
-            Err(error) => Err(error),
+        let path = format!("/config/brokers/{name}");
+        let Some(dynamic) = findings.ok_or_problem(znodes.json::<ConfigZnode>(&path)) else {
+            continue;
         };
-        if let Err(error) = added {
+        if let Err(error) = config.add_dynamic(dynamic.unwrap_or_default(), secrets) {
             findings.problem(error);
         }
     }
@@ -311,12 +332,13 @@ fn voter_candidates(brokers: &BTreeMap<i32, Registration>) -> Vec<(&i32, &Regist
 
 /// Returns the problem with the login of a broker on the controller listener, if there is one.
 ///
-/// This applies to nodes that are only brokers. The check on a controller finds the same problem in
-/// its preflight, but the remedy changes the file of every node, so the brokers must report it too.
-/// Their preflight (`ottla check`) cannot, because it does not know the settings of the
-/// controllers.
+/// Controllers are skipped, because their preflight finds these problems. The preflight of a node
+/// that is only a broker does not, but the remedy changes its file too.
 pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
-    let link = config.controller_link().ok()?;
+    let Ok(link) = config.controller_link() else {
+        // Without valid settings for the connection, there is no login to check.
+        return None;
+    };
     if config.is_controller {
         return None;
     }
@@ -338,11 +360,13 @@ pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
 
     // Without a SASL login or a client certificate, the broker is `User:ANONYMOUS`. That works only
     // if there is no authorizer, or if this principal is a super user.
-    let authorizer = AuthorizerSettings::of(config)?;
     let client_auth = config.tls_client_auth(&link.listener);
     let has_certificate = link.tls.is_some() && client_auth != ClientAuth::None;
-    let is_anonymous_super_user = authorizer.super_users.iter().any(|user| user == ANONYMOUS);
-    if has_certificate || is_anonymous_super_user {
+    let is_anonymous_allowed = match AuthorizerSettings::of(config) {
+        Some(authorizer) => authorizer.super_users.iter().any(|user| user == ANONYMOUS),
+        None => true,
+    };
+    if has_certificate || is_anonymous_allowed {
         return None;
     }
 
@@ -383,14 +407,13 @@ async fn check_import_and_start(
         }
     };
 
-    // Without an export, the plan allows for a running broker. Only its findings are needed.
-    let export = None;
+    // Only the findings of the plan are needed.
     Import::plan(
         &config,
         cluster_id,
         &image,
         original_epochs,
-        export,
+        Stage::Check,
         findings,
     );
 

@@ -67,32 +67,203 @@ impl ImportOptions {
     pub fn run(&self) -> Result<()> {
         let (config, _) = load_for_tool(Some(&self.new_config))?;
 
-        match &self.export {
-            Some(path) if !self.undo => {
-                let export = Export::read(path)?;
-                import(&config, &export, &|dir| Disk::new(dir))?;
-                println!(
-                    "imported node {}. When all nodes are imported, start it: ottla {}",
-                    config.node_id,
-                    self.new_config.display()
-                );
-            }
-            _ => {
-                undo(&config, &|dir| Disk::new(dir))?;
-                println!(
-                    "node {} is as before the import. Start Apache Kafka only if this has \
-                     succeeded on all nodes",
-                    config.node_id
-                );
-            }
+        if self.undo {
+            undo(&config, &|dir| Disk::new(dir))?;
+            println!(
+                "node {} is as before the import. Start Apache Kafka only if this has succeeded \
+                 on all nodes",
+                config.node_id
+            );
+            return Ok(());
         }
 
+        // Without `--undo`, the argument parser requires the export.
+        let path = self.export.as_ref().context("the export is missing")?;
+        let export = Export::read(path)?;
+        import(&config, &export, &|dir| Disk::new(dir))?;
+        println!(
+            "imported node {}. When all nodes are imported, start it: ottla {}",
+            config.node_id,
+            self.new_config.display()
+        );
         Ok(())
     }
 }
 
 /// Opens a directory. Tests inject faults with it.
 pub type OpenDisk<'a> = &'a dyn Fn(&Path) -> Disk;
+
+/// Converts the log directories of this node. Changes nothing if the checks find a problem.
+pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Result<()> {
+    check_same_quorum(&Quorum::of(config), &export.quorum)?;
+    with_locks(config, || import_locked(config, export, open))
+}
+
+fn check_same_quorum(local: &Quorum, exported: &Quorum) -> Result<()> {
+    ensure!(
+        local.voters == exported.voters,
+        "controller.quorum.voters must be the same on all nodes. The export has {}",
+        exported.voters
+    );
+    ensure!(
+        local.controller_listener == exported.controller_listener,
+        "the controller listener must be the same on all nodes. This node has {}, and the export \
+         has {}",
+        local.controller_listener,
+        exported.controller_listener
+    );
+    Ok(())
+}
+
+fn import_locked(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Result<()> {
+    let image = export.image()?;
+    let mut findings = Findings::default();
+    let imports = Import::plan(
+        config,
+        &export.cluster_id,
+        &image,
+        &export.original_epochs,
+        Stage::Import(export),
+        &mut findings,
+    );
+
+    findings.add_vendor_refusals(config);
+    if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
+        findings.note(
+            "this broker was not stopped cleanly. If its machine has lost power, start it after \
+             the others, because it may lack records",
+        );
+    }
+    findings.report()?;
+
+    let imports: Vec<_> = imports
+        .iter()
+        .map(|import| (import, open(&import.dir)))
+        .collect();
+
+    // Step 1: the journals.
+    for (import, disk) in &imports {
+        import.write_journal(disk)?;
+    }
+
+    // Step 2: the topic ids and the metadata snapshot.
+    for (import, disk) in &imports {
+        import.write_topic_ids(disk)?;
+        if config.is_controller && import.dir == config.metadata_log_dir {
+            write_snapshot(disk, &image, export.metadata_offset)?;
+        }
+        disk.sync_all()?;
+    }
+
+    // Step 3: `meta.properties` in the format of KRaft.
+    for (import, disk) in &imports {
+        import.meta.write(disk)?;
+    }
+    Ok(())
+}
+
+/// Writes the image as the first snapshot of the metadata log.
+///
+/// A new cluster starts with bootstrap records instead, but these leave the log empty until the
+/// first election. A voter without the import could then win it. The snapshot puts this voter's log
+/// ahead, so it denies its vote to a voter with an empty log or an older export.
+fn write_snapshot(disk: &Disk, image: &Image, end_offset: i64) -> Result<()> {
+    let now_ms = SystemClock.now_ms();
+    let id = SnapshotId {
+        end_offset,
+        epoch: SNAPSHOT_EPOCH,
+    };
+    let dir = disk.root().join(METADATA_LOG);
+    let path = dir.join(id.file_name());
+
+    disk.create_dir(&dir)?;
+    // An interrupted import may have left a partial file.
+    disk.remove(&snapshot_file::part_path(&path))?;
+
+    let head = Head {
+        epoch: SNAPSHOT_EPOCH,
+        quorum: None,
+        last_contained_log_timestamp: now_ms,
+        metadata_version: VERSION,
+        now_ms,
+    };
+    Ok(snapshot_file::write(&path, &head, image.records())?)
+}
+
+/// Restores the log directories of this node for Apache Kafka with ZooKeeper.
+pub fn undo(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
+    with_locks(config, || undo_locked(config, open))
+}
+
+fn undo_locked(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
+    let mut journals = Vec::new();
+    for dir in directories(config) {
+        if let Some(journal) = journal_to_undo(config, &dir)? {
+            journals.push((open(&dir), journal));
+        }
+    }
+
+    // Revert step 3: restore the original `meta.properties`.
+    for (disk, journal) in &journals {
+        // A start of Ottla may have saved a backup of the KRaft `meta.properties`, which must not
+        // outlive the original.
+        disk.remove(&disk.root().join(meta_copy::COPY_NAME))?;
+        let path = disk.root().join(META_PROPERTIES);
+        match &journal.meta_properties {
+            Some(text) => disk.replace(&path, text.as_bytes())?,
+            None => disk.remove(&path)?,
+        }
+        disk.sync_dir(disk.root())?;
+    }
+
+    // Revert step 2: remove the topic ids and the metadata log.
+    for (disk, journal) in &journals {
+        for name in &journal.partitions {
+            disk.remove(&disk.root().join(name).join(partition_metadata::FILE_NAME))?;
+        }
+        disk.remove_dir_all(&disk.root().join(METADATA_LOG))?;
+        disk.sync_all()?;
+    }
+
+    // Revert step 1: remove the journals.
+    for (disk, _) in &journals {
+        disk.remove(&disk.root().join(IMPORT_JOURNAL))?;
+        disk.sync_dir(disk.root())?;
+    }
+    Ok(())
+}
+
+/// Returns the journal of `dir`, or `None` if there is nothing to undo. Fails if the node has run
+/// with KRaft.
+fn journal_to_undo(config: &BrokerConfig, dir: &Path) -> Result<Option<Journal>> {
+    let owner = Owner::read(dir)?;
+    if owner.is_none() && is_broker_log_dir(config, dir) {
+        bail!("{} has no {META_PROPERTIES}", dir.display());
+    }
+
+    if let Some(journal) = Journal::read(dir)? {
+        check_not_started(dir, &journal)?;
+        return Ok(Some(journal));
+    }
+
+    // A node deletes the journal once it has loaded the imported metadata.
+    let is_kraft = owner.is_some_and(|owner| !owner.is_of_zookeeper);
+    ensure!(
+        !is_kraft,
+        "{} has already run with KRaft, so the metadata in ZooKeeper is outdated",
+        dir.display()
+    );
+    Ok(None)
+}
+
+/// The command for which an import is planned.
+#[derive(Clone, Copy)]
+pub enum Stage<'a> {
+    /// `ottla zookeeper check`: there is no export yet, and the old broker may be running.
+    Check,
+    /// `ottla zookeeper import` of this export, after the old broker has stopped.
+    Import(&'a Export),
+}
 
 /// The record of an import in one directory, with everything that is needed to repeat or undo it.
 #[derive(Serialize, Deserialize)]
@@ -124,15 +295,16 @@ impl Journal {
     /// the directory has been used with KRaft.
     ///
     /// `is_kraft` tells whether `meta.properties` has the format of KRaft. With a journal, that is
-    /// no error: the earlier attempt has completed its last step. `export` is `None` during the
-    /// check, which never writes the journal.
-    fn resume_or_start(dir: &Path, is_kraft: bool, export: Option<&Export>) -> Result<Self> {
+    /// no error: the earlier attempt has completed its last step.
+    fn resume_or_start(dir: &Path, is_kraft: bool, stage: Stage<'_>) -> Result<Self> {
         if let Some(journal) = Self::read(dir)? {
             check_not_started(dir, &journal)?;
-            ensure!(
-                export.is_none_or(|export| export.checksum == journal.export_checksum),
-                "it has the import of another export. Use --undo on all nodes first"
-            );
+            if let Stage::Import(export) = stage {
+                ensure!(
+                    export.checksum == journal.export_checksum,
+                    "it has the import of another export. Use --undo on all nodes first"
+                );
+            }
             return Ok(journal);
         }
 
@@ -142,11 +314,14 @@ impl Journal {
             "{METADATA_LOG} is left from a live migration. If that was rolled back, move it away"
         );
 
+        let (export_checksum, metadata_offset) = match stage {
+            Stage::Import(export) => (export.checksum.clone(), export.metadata_offset),
+            // The check never writes the journal.
+            Stage::Check => (String::new(), 0),
+        };
         Ok(Self {
-            export_checksum: export
-                .map(|export| export.checksum.clone())
-                .unwrap_or_default(),
-            metadata_offset: export.map_or(0, |export| export.metadata_offset),
+            export_checksum,
+            metadata_offset,
             meta_properties: read_if_exists(&dir.join(META_PROPERTIES))?,
             partitions: BTreeSet::new(),
         })
@@ -163,14 +338,14 @@ pub struct Import {
 }
 
 impl Import {
-    /// Checks the directories without changing them, and returns the changes for each. `export` is
-    /// `None` during the check, when the broker may be running.
+    /// Checks the directories without changing them, and returns the changes for each. The result
+    /// is incomplete if a problem was added to `findings`.
     pub fn plan(
         config: &BrokerConfig,
         cluster_id: &str,
         image: &Image,
         original_epochs: &OriginalEpochs,
-        export: Option<&Export>,
+        stage: Stage<'_>,
         findings: &mut Findings,
     ) -> Vec<Self> {
         let identity = ClusterIdentity {
@@ -181,11 +356,12 @@ impl Import {
         let dirs = directories(config);
         let mut imports = Vec::new();
         for dir in &dirs {
-            let import = Self::plan_dir(config, dir, &identity, export)
+            let import = Self::plan_dir(config, dir, &identity, stage)
                 .with_context(|| dir.display().to_string());
             imports.extend(findings.ok_or_problem(import));
         }
-        if imports.len() < dirs.len() {
+        let has_failed_dir = imports.len() < dirs.len();
+        if has_failed_dir {
             // The partitions of a directory with a problem would all be reported as missing.
             return imports;
         }
@@ -194,7 +370,7 @@ impl Import {
             node_id: config.node_id,
             image,
             original_epochs,
-            is_stopped: export.is_some(),
+            is_stopped: matches!(stage, Stage::Import(_)),
             found: BTreeSet::new(),
         };
         for import in &mut imports {
@@ -213,7 +389,7 @@ impl Import {
         config: &BrokerConfig,
         dir: &Path,
         identity: &ClusterIdentity,
-        export: Option<&Export>,
+        stage: Stage<'_>,
     ) -> Result<Self> {
         check_user(dir)?;
 
@@ -241,10 +417,11 @@ impl Import {
         );
 
         let is_kraft = Owner::read(dir)?.is_some_and(|owner| !owner.is_of_zookeeper);
-        let journal = Journal::resume_or_start(dir, is_kraft, export)?;
+        let journal = Journal::resume_or_start(dir, is_kraft, stage)?;
+
         // If the old broker has run after the export, the exported metadata may be outdated. A
         // directory in the KRaft format needs no such test: the old broker refuses it.
-        if !is_kraft && let Some(export) = export {
+        if !is_kraft && let Stage::Import(export) = stage {
             ensure!(
                 !has_run_since(dir, export.time),
                 "the broker has run after the export, or the clocks of the machines differ. \
@@ -296,164 +473,6 @@ impl Import {
         }
         Ok(())
     }
-}
-
-/// Converts the log directories of this node. Changes nothing if the checks find a problem.
-pub fn import(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Result<()> {
-    check_same_quorum(&Quorum::of(config), &export.quorum)?;
-    with_locks(config, || import_locked(config, export, open))
-}
-
-fn check_same_quorum(local: &Quorum, exported: &Quorum) -> Result<()> {
-    ensure!(
-        local.voters == exported.voters,
-        "controller.quorum.voters must be the same on all nodes. The export has {}",
-        exported.voters
-    );
-    ensure!(
-        local.controller_listener == exported.controller_listener,
-        "the controller listener must be the same on all nodes. This node has {}, and the export \
-         has {}",
-        local.controller_listener,
-        exported.controller_listener
-    );
-    Ok(())
-}
-
-fn import_locked(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> Result<()> {
-    let image = export.image()?;
-    let mut findings = Findings::default();
-    let imports = Import::plan(
-        config,
-        &export.cluster_id,
-        &image,
-        &export.original_epochs,
-        Some(export),
-        &mut findings,
-    );
-
-    findings.add_vendor_refusals(config);
-    if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
-        findings.note(
-            "this broker was not stopped cleanly. If its machine has lost power, start it after \
-             the others, because it may lack records",
-        );
-    }
-    findings.report()?;
-
-    // Each loop is one of the steps in the module documentation.
-    let imports: Vec<_> = imports
-        .iter()
-        .map(|import| (import, open(&import.dir)))
-        .collect();
-    for (import, disk) in &imports {
-        import.write_journal(disk)?;
-    }
-
-    for (import, disk) in &imports {
-        import.write_topic_ids(disk)?;
-        if config.is_controller && import.dir == config.metadata_log_dir {
-            write_snapshot(disk, &image, export.metadata_offset)?;
-        }
-        disk.sync_all()?;
-    }
-
-    for (import, disk) in &imports {
-        import.meta.write(disk)?;
-    }
-    Ok(())
-}
-
-/// Writes the image as the first snapshot of the metadata log.
-///
-/// A new cluster starts with bootstrap records instead, but these leave the log empty until the
-/// first election. A voter without the import could then win it. The snapshot puts this voter's log
-/// ahead, so it denies its vote to a voter with an empty log or an older export.
-fn write_snapshot(disk: &Disk, image: &Image, end_offset: i64) -> Result<()> {
-    let now_ms = SystemClock.now_ms();
-    let id = SnapshotId {
-        end_offset,
-        epoch: SNAPSHOT_EPOCH,
-    };
-    let dir = disk.root().join(METADATA_LOG);
-    let path = dir.join(id.file_name());
-
-    disk.create_dir(&dir)?;
-    // An interrupted import may have left a partial file.
-    disk.remove(&snapshot_file::part_path(&path))?;
-
-    let head = Head {
-        epoch: SNAPSHOT_EPOCH,
-        quorum: None,
-        last_contained_log_timestamp: now_ms,
-        metadata_version: VERSION,
-        now_ms,
-    };
-    Ok(snapshot_file::write(&path, &head, image.records())?)
-}
-
-/// Restores the log directories of this node for Apache Kafka with ZooKeeper.
-pub fn undo(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
-    with_locks(config, || undo_locked(config, open))
-}
-
-fn undo_locked(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
-    let mut journals = Vec::new();
-    for dir in directories(config) {
-        if let Some(journal) = journal_to_undo(config, &dir)? {
-            journals.push((open(&dir), journal));
-        }
-    }
-
-    // Each loop reverts one of the steps in the module documentation, starting with the last.
-    for (disk, journal) in &journals {
-        // A start of Ottla may have saved a backup of the KRaft `meta.properties`, which must not
-        // outlive the original.
-        disk.remove(&disk.root().join(meta_copy::COPY_NAME))?;
-        let path = disk.root().join(META_PROPERTIES);
-        match &journal.meta_properties {
-            Some(text) => disk.replace(&path, text.as_bytes())?,
-            None => disk.remove(&path)?,
-        }
-        disk.sync_dir(disk.root())?;
-    }
-
-    for (disk, journal) in &journals {
-        for name in &journal.partitions {
-            disk.remove(&disk.root().join(name).join(partition_metadata::FILE_NAME))?;
-        }
-        disk.remove_dir_all(&disk.root().join(METADATA_LOG))?;
-        disk.sync_all()?;
-    }
-
-    for (disk, _) in &journals {
-        disk.remove(&disk.root().join(IMPORT_JOURNAL))?;
-        disk.sync_dir(disk.root())?;
-    }
-    Ok(())
-}
-
-/// Returns the journal of `dir`, or `None` if there is nothing to undo. Fails if the node has run
-/// with KRaft.
-fn journal_to_undo(config: &BrokerConfig, dir: &Path) -> Result<Option<Journal>> {
-    let owner = Owner::read(dir)?;
-    if owner.is_none() && is_broker_log_dir(config, dir) {
-        bail!("{} has no {META_PROPERTIES}", dir.display());
-    }
-
-    if let Some(journal) = Journal::read(dir)? {
-        check_not_started(dir, &journal)?;
-        return Ok(Some(journal));
-    }
-
-    // A node deletes the journal once it has loaded the imported metadata.
-    let is_kraft = owner.is_some_and(|owner| !owner.is_of_zookeeper);
-    ensure!(
-        !is_kraft,
-        "{} has already run with KRaft, so the metadata in ZooKeeper is outdated",
-        dir.display()
-    );
-    Ok(None)
 }
 
 /// Returns whether the old broker has used `dir`, which therefore must have a `meta.properties`.

@@ -103,11 +103,7 @@ impl NewConfig {
                 })?;
             }
 
-            // The leading dot lets `ssl.protocol` match like `listener.name.external.ssl.protocol`.
-            let is_security = [".ssl.", ".sasl."]
-                .iter()
-                .any(|part| format!(".{key}").contains(part));
-            if is_security || LISTENER_KEYS.contains(&key.as_str()) {
+            if is_security_setting(&key) || LISTENER_KEYS.contains(&key.as_str()) {
                 self.set(&key, &value);
             }
         }
@@ -192,9 +188,9 @@ impl NewConfig {
                     self.set_default(successor, &value);
                 }
             } else {
-                // The setting has no successor that could be set instead.
-                let is_successor_set = |_: &str| false;
-                if let Some(warning) = removal_warning(&key, &value, is_successor_set) {
+                // The predicate is only called for successors, and this setting has none.
+                let warning = removal_warning(&key, &value, |_| false);
+                if let Some(warning) = warning {
                     findings.note(warning);
                 }
             }
@@ -205,16 +201,18 @@ impl NewConfig {
     /// Sets the defaults that the old cluster had and that later releases have changed.
     fn keep_old_defaults(&mut self) {
         for old in OLD_DEFAULTS {
-            // `until` is the last release with the old default, and `VERSION` is that of Kafka 3.9,
-            // the last release with ZooKeeper. A default that changed earlier is skipped: the old
-            // cluster may already have had the new value.
-            if MetadataVersion::parse(old.until) >= Some(VERSION) {
+            // `VERSION` is that of Kafka 3.9, the last release with ZooKeeper. A default that
+            // changed earlier is skipped: the old cluster may already have had the new value.
+            if let Some(last_with_old_default) = MetadataVersion::parse(old.until)
+                && last_with_old_default >= VERSION
+            {
                 self.set_default(old.key, old.value);
             }
         }
 
         // With ZooKeeper, a client that triggers the creation of a topic gets an error that all
-        // clients retry. This setting keeps those clients working.
+        // clients retry. With KRaft, it gets UNKNOWN_TOPIC_OR_PARTITION, which some do not retry.
+        // This setting avoids that error: the Metadata response waits for the new topic.
         self.set_default(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE.name(), "true");
     }
 
@@ -395,20 +393,25 @@ impl NewConfig {
     pub fn to_bytes(&self) -> Vec<u8> {
         let old = self.old_values();
         let has_changed = |key: &String| old.get(key).copied() != self.values.get(key);
-        let removed_lines: BTreeSet<_> = self
+        let changed_lines: BTreeSet<_> = self
             .entries
             .iter()
             .filter(|entry| has_changed(&entry.key))
             .map(|entry| entry.line)
             .collect();
 
+        // A changed setting is left out with all of its continuation lines.
         let mut text = String::new();
-        let mut continues_removed_line = false;
+        let mut is_in_changed_setting = false;
         for (line, number) in self.text.lines().zip(1..) {
-            if continues_removed_line || removed_lines.contains(&number) {
-                continues_removed_line = has_continuation(line);
-            } else {
+            if changed_lines.contains(&number) {
+                is_in_changed_setting = true;
+            }
+            if !is_in_changed_setting {
                 let _ = writeln!(text, "{line}");
+            }
+            if !has_continuation(line) {
+                is_in_changed_setting = false;
             }
         }
 
@@ -421,6 +424,15 @@ impl NewConfig {
         // values are escaped.
         text.chars().map(|character| character as u8).collect()
     }
+}
+
+/// Returns whether a setting is for TLS or SASL, such as `ssl.protocol` or
+/// `listener.name.external.ssl.protocol`.
+fn is_security_setting(key: &str) -> bool {
+    key.starts_with("ssl.")
+        || key.starts_with("sasl.")
+        || key.contains(".ssl.")
+        || key.contains(".sasl.")
 }
 
 /// Returns whether a line of a properties file continues on the next one: it ends with a backslash

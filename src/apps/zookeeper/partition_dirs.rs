@@ -10,7 +10,7 @@
 //! contain that epoch or a later one, which can happen in two ways:
 //!
 //! - The last entry of `leader-epoch-checkpoint` is too high, for example because the cluster has
-//!   run after the export. This is an error (`check_epoch`).
+//!   run after the export. This is an error (`check_last_epoch`).
 //! - The znodes of the partition were once rebuilt, so its epochs started again at 0. The batches
 //!   from before that reset have higher epochs, and precede the first entry of the checkpoint. A
 //!   new replica would stop at such a batch. This is a note (`note_epoch_reset`), and the remedy is
@@ -65,7 +65,7 @@ impl PartitionDirs<'_> {
 
             let name = file_name(&path);
             let id = self
-                .missing_id(&path, attempted.contains(name), findings)
+                .inspect_dir(&path, attempted.contains(name), findings)
                 .with_context(|| path.display().to_string());
             if let Some(id) = findings.ok_or_problem(id).flatten() {
                 missing.insert(name.to_owned(), id);
@@ -75,9 +75,9 @@ impl PartitionDirs<'_> {
         Ok(missing)
     }
 
-    /// Checks one partition directory. Returns its topic id if `partition.metadata` must be
-    /// written.
-    fn missing_id(
+    /// Registers one partition directory, and checks its assignment and its leader epochs. Returns
+    /// its topic id if `partition.metadata` must be written.
+    fn inspect_dir(
         &mut self,
         path: &Path,
         was_attempted: bool,
@@ -92,18 +92,18 @@ impl PartitionDirs<'_> {
             .image
             .partition(&partition.topic, partition.partition)
             .filter(|state| state.replicas.contains(&self.node_id));
-        let Some((topic, state)) = topic.zip(state) else {
+        let (Some(topic), Some(state)) = (topic, state) else {
             note_stray(path, &partition, findings);
             return Ok(None);
         };
 
-        let epochs = checkpointed_epochs(path);
-        if let Some(&(last_epoch, _)) = epochs.last() {
-            let original_epoch = self.original_epoch(&partition, state.leader_epoch);
-            self.check_epoch(last_epoch, original_epoch)?;
+        let checkpoint = read_epoch_checkpoint(path);
+        if let Some(last) = checkpoint.last() {
+            let first_unused_epoch = self.first_unused_epoch(&partition, state.leader_epoch);
+            self.check_last_epoch(last.epoch, first_unused_epoch)?;
         }
-        if let Some(&(_, start_offset)) = epochs.first() {
-            note_epoch_reset(path, start_offset, state.leader_epoch, findings);
+        if let Some(first) = checkpoint.first() {
+            note_epoch_reset(path, first.start_offset, state.leader_epoch, findings);
         }
 
         if was_attempted || lacks_topic_id(path, topic.id)? {
@@ -136,9 +136,10 @@ impl PartitionDirs<'_> {
         }
     }
 
-    /// Returns the leader epoch that the partition would have without `--min-leader-epoch`: the one
-    /// after that in ZooKeeper, or 0 for a partition without a state znode.
-    fn original_epoch(&self, partition: &TopicPartition, exported_epoch: i32) -> i32 {
+    /// Returns the first leader epoch that the old cluster had not used: the one after that in
+    /// ZooKeeper, or 0 for a partition without a state znode. This is the exported epoch, unless
+    /// `--min-leader-epoch` has raised it.
+    fn first_unused_epoch(&self, partition: &TopicPartition, exported_epoch: i32) -> i32 {
         let name = format!("{}-{}", partition.topic, partition.partition);
         self.original_epochs
             .get(&name)
@@ -146,9 +147,8 @@ impl PartitionDirs<'_> {
             .unwrap_or(exported_epoch)
     }
 
-    /// Fails if `epoch`, the last epoch of a log, is later than the epoch in ZooKeeper.
-    /// `original_epoch` is already one above the epoch in ZooKeeper, so equality is an error too.
-    fn check_epoch(&self, epoch: i32, original_epoch: i32) -> Result<()> {
+    /// Fails if `epoch`, the last epoch of a log, is one that ZooKeeper had not reached.
+    fn check_last_epoch(&self, epoch: i32, first_unused_epoch: i32) -> Result<()> {
         let cause = if self.is_stopped {
             "Export again if the cluster has run since the export"
         } else {
@@ -156,7 +156,7 @@ impl PartitionDirs<'_> {
         };
 
         ensure!(
-            epoch < original_epoch,
+            epoch < first_unused_epoch,
             "the log has leader epoch {epoch}, which ZooKeeper had not reached. {cause}. If it is \
              left from a deleted topic, move it away. If its znodes were rebuilt, stop the \
              cluster, and set leader_epoch in the state znode of the partition to {epoch} with \
@@ -173,7 +173,7 @@ impl PartitionDirs<'_> {
                 let partition = TopicPartition::new(&*topic.name, *index);
                 // Epoch 0 means that ZooKeeper has no state for the partition. It has never had a
                 // leader, so it has neither records nor directories.
-                let has_had_leader = self.original_epoch(&partition, state.leader_epoch) > 0;
+                let has_had_leader = self.first_unused_epoch(&partition, state.leader_epoch) > 0;
                 let is_in_isr = state.isr.contains(&self.node_id);
 
                 if has_had_leader && is_in_isr && !self.found.contains(&partition) {
@@ -216,29 +216,37 @@ fn lacks_topic_id(dir: &Path, expected: Uuid) -> Result<bool> {
     }
 }
 
-/// Returns the epochs with their start offsets. The list is empty for a missing checkpoint, which
-/// the broker rebuilds.
-fn checkpointed_epochs(dir: &Path) -> Vec<(i32, i64)> {
+/// An entry of `leader-epoch-checkpoint`.
+struct EpochEntry {
+    epoch: i32,
+    start_offset: i64,
+}
+
+/// Returns the entries of `leader-epoch-checkpoint`. The list is empty if the file is missing; the
+/// broker then rebuilds it.
+fn read_epoch_checkpoint(dir: &Path) -> Vec<EpochEntry> {
     let text = fs::read_to_string(dir.join("leader-epoch-checkpoint")).unwrap_or_default();
 
     // The two lines of the header, a version and a count, contain no space.
     let parse_entry = |line: &str| {
         let (epoch, start_offset) = line.split_once(' ')?;
-        Some((epoch.parse().ok()?, start_offset.parse().ok()?))
+        Some(EpochEntry {
+            epoch: epoch.parse().ok()?,
+            start_offset: start_offset.parse().ok()?,
+        })
     };
     text.lines().filter_map(parse_entry).collect()
 }
 
 /// Adds a note if the log has batches from before a reset of its leader epochs (see the module
-/// documentation). `first_cached_offset` is the start offset of the first entry in the checkpoint,
-/// and `leader_epoch` is the epoch in which the partition continues.
+/// documentation). `leader_epoch` is the epoch in which the partition continues.
 fn note_epoch_reset(
     dir: &Path,
-    first_cached_offset: i64,
+    checkpoint_start_offset: i64,
     leader_epoch: i32,
     findings: &mut Findings,
 ) {
-    if let Some(epoch) = highest_epoch_before(dir, first_cached_offset)
+    if let Some(epoch) = highest_epoch_before(dir, checkpoint_start_offset)
         && epoch >= leader_epoch
     {
         findings.note(format!(

@@ -19,7 +19,7 @@ use tempfile::TempDir;
 use crate::check::{check_controller_login, note_absent_brokers};
 use crate::export::{Export, Quorum};
 use crate::findings::Findings;
-use crate::import::{Import, import, undo};
+use crate::import::{Import, Stage, import, undo};
 use crate::new_config::NewConfig;
 use crate::records::{Conversion, OriginalEpochs};
 use crate::znodes::Znodes;
@@ -493,7 +493,7 @@ fn the_directories_of_a_topic_with_a_problem_are_no_strays() {
         "c",
         &image,
         &OriginalEpochs::new(),
-        None,
+        Stage::Check,
         &mut findings,
     );
 
@@ -524,7 +524,7 @@ fn an_epoch_from_before_a_reset_is_noted_until_the_epochs_are_raised() {
             "c",
             &image,
             &original_epochs,
-            None,
+            Stage::Check,
             &mut findings,
         );
         assert_eq!(
@@ -578,7 +578,7 @@ fn the_epoch_of_a_partition_without_a_state_is_raised() {
         "c",
         &image,
         &original_epochs,
-        None,
+        Stage::Check,
         &mut findings,
     );
     assert!(findings.problems.is_empty(), "{findings:?}");

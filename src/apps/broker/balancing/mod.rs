@@ -120,6 +120,19 @@ async fn wait_for_trigger(
     }
 }
 
+/// Waits until `deadline`. Returns early if this broker has no work left, or if the metadata log is
+/// closed.
+async fn pause_while_needed(
+    images: &mut watch::Receiver<Arc<Image>>,
+    node_id: i32,
+    deadline: Instant,
+) {
+    tokio::select! {
+        () = sleep_until(deadline) => {}
+        _ = wait_until(images, |image| !is_needed(image, node_id)) => {}
+    }
+}
+
 /// The state of the task while there is work.
 struct Task<'a> {
     node: &'a Node,
@@ -141,6 +154,8 @@ struct Failure {
 }
 
 impl Task<'_> {
+    /// Repeatedly executes a step, publishes its result, and waits until the next one is due.
+    ///
     /// Returns when no work is left or this broker is not active. Fails if the metadata log is
     /// closed.
     async fn run(&mut self, images: &mut watch::Receiver<Arc<Image>>) -> Result<(), RecvError> {
@@ -176,17 +191,14 @@ impl Task<'_> {
                 Err(failure) => self.publish_failure(failure),
             }
 
+            // Without urgent work, the next round needs a change of the metadata, or a timeout.
             let earliest = self.earliest_next_round(start);
             if !has_urgent_work {
                 wait_for_trigger(images, &triggers, start + INTERVAL_MAX).await?;
             }
 
-            // Even urgent work waits until `earliest`. If no work is left, the next iteration
-            // returns.
-            tokio::select! {
-                () = sleep_until(earliest) => {}
-                _ = wait_until(images, |image| !is_needed(image, node_id)) => {}
-            }
+            // Even urgent work waits until `earliest`.
+            pause_while_needed(images, node_id, earliest).await;
         }
     }
 
@@ -203,7 +215,8 @@ impl Task<'_> {
         }
     }
 
-    /// Executes a round, or returns `None` if another broker is the driver.
+    /// Determines which broker is the driver, and executes a round if it is this one. Returns
+    /// `None` if one of the `lower` brokers is the driver.
     async fn step(
         &mut self,
         image: &Image,
@@ -341,9 +354,9 @@ fn leaves_urgent_work(result: &Result<Option<Progress>, Failure>) -> bool {
 /// Asks a broker whether it runs Ottla. It requests an activity report, the broker's statistics for
 /// Ottla's tools, which is an API that Apache Kafka does not have.
 async fn probe_for_ottla(client: &Client, broker_id: i32) -> Result<bool, ClientError> {
-    // The client may still have a connection to the previous process of this broker, with the API
-    // versions of that process. It would judge by these versions, without sending the activity
-    // request. This request fails on such a stale connection.
+    // The client caches the API versions of each connection. If the broker has restarted with other
+    // software, the cached versions would give the wrong answer without any request being sent. So
+    // first send a request, which fails if the connection leads to the previous process.
     client.api_versions(Some(broker_id)).await?;
 
     let response = client

@@ -36,41 +36,46 @@ pub fn has_work(image: &Image) -> bool {
     for (resource, configs) in image.configs.of_kind(ConfigKind::Broker) {
         // The cluster-wide defaults are the resource with an empty name.
         let broker_id = resource.parse().ok();
-        let has_key_to_confirm = || configs.keys().any(|name| needs_confirmation(name));
 
-        let mut balancer_configs = configs
+        let balancer_configs = configs
             .range(PREFIX.to_owned()..)
             .take_while(|(name, _)| name.starts_with(PREFIX));
-        if balancer_configs
-            .any(|(name, value)| is_work(image, broker_id, name, value, has_key_to_confirm))
-        {
-            return true;
+        for (name, value) in balancer_configs {
+            let is_work = match broker_id {
+                Some(id) => is_work_on_broker(image, id, name),
+                None => is_cluster_work(image, name, value, configs.keys()),
+            };
+            if is_work {
+                return true;
+            }
         }
     }
     false
 }
 
-/// Returns whether one config of the balancer needs rounds. `broker_id` is the broker that has the
-/// config, or `None` if it is cluster-wide. `has_key_to_confirm` returns whether the same resource
-/// has a config that influences which moves start or are cancelled.
-fn is_work(
+/// Returns whether a config of one broker needs rounds.
+///
+/// Only the note about a throttle or a cordon does, because the balancer must remove these later.
+/// That is possible only while the broker runs.
+fn is_work_on_broker(image: &Image, broker_id: i32, name: &str) -> bool {
+    let needs_cleanup = matches!(
+        Directive::parse(name),
+        Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_))
+    );
+    needs_cleanup && image.active_broker(broker_id).is_some()
+}
+
+/// Returns whether a cluster-wide config needs rounds. `all_names` has the names of all
+/// cluster-wide configs.
+fn is_cluster_work<'a>(
     image: &Image,
-    broker_id: Option<i32>,
     name: &str,
     value: &str,
-    has_key_to_confirm: impl Fn() -> bool,
+    mut all_names: impl Iterator<Item = &'a String>,
 ) -> bool {
-    let is_active = |id: i32| image.active_broker(id).is_some();
-
     match Directive::parse(name) {
-        // The balancer has set a throttle or a cordon on this broker, and must remove it later.
-        // That is possible only while the broker runs.
-        Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_)) => {
-            broker_id.is_some_and(is_active)
-        }
-
-        // All other configs count only if they are cluster-wide.
-        _ if broker_id.is_some() => false,
+        // These have a meaning only in the configs of one broker.
+        Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_)) => false,
 
         // These describe a state, and request no action.
         Some(Directive::Paused | Directive::Maintenance(_) | Directive::Decommissioned(_)) => false,
@@ -78,7 +83,10 @@ fn is_work(
         // A controller of Apache Kafka may have stored requests without authorization. This
         // directive blocks them until an operator confirms them. If no such request is left, the
         // only work is to delete the directive.
-        Some(Directive::Unconfirmed) => !has_key_to_confirm(),
+        Some(Directive::Unconfirmed) => {
+            let waits_for_operator = all_names.any(|name| needs_confirmation(name));
+            !waits_for_operator
+        }
 
         // A move between the log directories of broker `id`. While that broker is down and still
         // has the replica, the driver can only wait.
@@ -86,7 +94,7 @@ fn is_work(
             let topic = image.topics.by_id(moved.topic_id);
             let partition = topic.and_then(|topic| topic.partitions.get(&moved.partition));
             let has_replica = partition.is_some_and(|state| state.replicas.contains(&id));
-            is_active(id) || !has_replica
+            image.active_broker(id).is_some() || !has_replica
         }
 
         // Any other directive is a request to execute, or a move or throttle to clean up.

@@ -11,7 +11,11 @@
 //! - `Stop` deletes all requests and cancels the moves of the balancer.
 //!
 //! An *obstacle* is a reason why a move cannot start or finish. Many obstacles and errors are
-//! temporary, so the command fails only if they persist for one of the time limits below.
+//! temporary, so the command fails only if they persist. It measures two times:
+//!
+//! - While steps return errors, `tolerate` measures the time since the last successful step.
+//! - While steps succeed but show that the request makes no progress, `track_problem` measures the
+//!   time since the first of them. Each such `Problem` has its own time limit.
 
 use std::time::Duration;
 
@@ -132,7 +136,7 @@ pub async fn follow(
         bar: ProgressBar::default(),
         is_first_step: true,
         is_driving: false,
-        failing_since: None,
+        problem_since: None,
         last_success: Instant::now(),
     };
 
@@ -165,7 +169,7 @@ struct Follower {
     /// Whether this command executed the moves in the latest step.
     is_driving: bool,
     /// Time since which every step has shown a [`Problem`].
-    failing_since: Option<Instant>,
+    problem_since: Option<Instant>,
     /// Time of the latest step without an error.
     last_success: Instant,
 }
@@ -192,13 +196,7 @@ impl Follower {
                         return Ok(progress);
                     }
 
-                    self.show(&progress);
-                    self.is_first_step = false;
-                    self.is_driving = progress.is_driving;
-                    self.last_success = Instant::now();
-
-                    let problem = self.problem(&progress, stage);
-                    self.track_problem(problem)?;
+                    self.record_step(&progress, stage)?;
                 }
                 Err(error) => self.tolerate(error)?,
             }
@@ -218,9 +216,22 @@ impl Follower {
         self.is_first_step && progress.driver.is_none()
     }
 
-    /// Updates the progress bar, and reports when the moves pass between this command and a broker.
-    fn show(&mut self, progress: &Progress) {
+    /// Shows and records a successful step. Fails if the request has made no progress for too long.
+    fn record_step(&mut self, progress: &Progress, stage: Stage) -> Result<(), CommandError> {
         let was_driving = self.is_driving;
+        self.show(progress, was_driving);
+
+        self.is_first_step = false;
+        self.is_driving = progress.is_driving;
+        self.last_success = Instant::now();
+
+        let problem = self.problem(progress, stage);
+        self.track_problem(problem)
+    }
+
+    /// Updates the progress bar, and reports when the moves pass between this command and a broker.
+    /// `was_driving` says whether this command executed the moves in the previous step.
+    fn show(&mut self, progress: &Progress, was_driving: bool) {
         let mut notes = progress.obstacles();
 
         match (self.role, progress.driver) {
@@ -247,12 +258,12 @@ impl Follower {
     /// Records the problem of the latest step. Fails if problems have persisted for its time limit.
     fn track_problem(&mut self, problem: Option<Problem>) -> Result<(), CommandError> {
         let Some(problem) = problem else {
-            self.failing_since = None;
+            self.problem_since = None;
             return Ok(());
         };
 
-        let failing_since = self.failing_since.get_or_insert_with(Instant::now);
-        if failing_since.elapsed() < problem.wait_max {
+        let problem_since = self.problem_since.get_or_insert_with(Instant::now);
+        if problem_since.elapsed() < problem.wait_max {
             return Ok(());
         }
         Err(CommandError::Failed(problem.message))
@@ -260,8 +271,7 @@ impl Follower {
 
     /// Returns the reason why the request makes no progress, if there is one.
     fn problem(&self, progress: &Progress, stage: Stage) -> Option<Problem> {
-        // The caller has returned if the stop is complete. Until then, every step counts against a
-        // time limit.
+        // Unlike moves, a stop should end soon. Every step before its completion is a problem.
         if self.role == Role::Stop {
             return Some(stop_problem(progress));
         }
@@ -297,7 +307,7 @@ impl Follower {
 
         // This step has not shown whether an earlier problem persists, so its time limit starts
         // again.
-        self.failing_since = None;
+        self.problem_since = None;
         self.bar
             .print_notes(vec![Obstacle::without_reason(error.to_string())]);
         Ok(())

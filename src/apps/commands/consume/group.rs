@@ -14,7 +14,7 @@ use ottla_client_operations::records::{Bound, METADATA_INTERVAL};
 use ottla_config::ClientConfig;
 use ottla_tasks::run_blocking;
 
-use super::{Consume, check_stop, usage, warn_of_outages};
+use super::{Consume, check_signal, usage, warn_of_outages};
 use crate::CommandError;
 use crate::record_printer::{RecordPrinter, output_closed};
 
@@ -30,14 +30,7 @@ impl Consume {
         config: &ClientConfig,
         printer: &mut RecordPrinter,
     ) -> Result<(), CommandError> {
-        let Bound::At(position @ (Position::Earliest | Position::Latest | Position::Time(_))) =
-            self.from
-        else {
-            let message = "with --group, --from is start, end or a time; 'ottla group seek' sets \
-                           other positions";
-            return Err(usage(message));
-        };
-        settings.reset = Some(position);
+        settings.reset = Some(self.reset_position()?);
 
         if self.exit {
             // With --exit, fail if a topic does not exist. Otherwise, the member waits until it is
@@ -45,26 +38,37 @@ impl Consume {
             self.partitions(&client).await?;
         }
 
-        let stop = StopSignal::listen(None)?;
+        let signal = StopSignal::listen(None)?;
         let subscription = self.subscription()?;
-        let mut config = config.clone();
-        // Find new partitions and topics within seconds, as without a group. Kafka's default is
-        // five minutes.
-        if config.get(METADATA_AGE).is_none() {
-            config.set(METADATA_AGE, &METADATA_INTERVAL.as_millis().to_string());
-        }
+        let config = with_short_metadata_age(config);
         let mut consumer =
             GroupConsumer::new(client.clone(), settings, &config, Some(group), subscription)?;
         spawn_outage_warnings(client.clone(), &consumer);
 
-        let read = self
-            .follow_group(&client, &mut consumer, printer, &stop)
+        let read_result = self
+            .follow_group(&client, &mut consumer, printer, &signal)
             .await;
 
         // Flush even after an error, because the offsets of the buffered records are about to be
         // committed. An error of the flush takes precedence.
-        let flushed = printer.flush().map_err(CommandError::from);
-        leave_group(group, consumer, flushed.and(read)).await
+        let result = match printer.flush() {
+            Ok(()) => read_result,
+            Err(error) => Err(CommandError::from(error)),
+        };
+        leave_group(group, consumer, result).await
+    }
+
+    /// Returns the position of `--from`, which applies to partitions without a committed offset.
+    fn reset_position(&self) -> Result<Position, CommandError> {
+        match self.from {
+            Bound::At(position @ (Position::Earliest | Position::Latest | Position::Time(_))) => {
+                Ok(position)
+            }
+            _ => Err(usage(
+                "with --group, --from is start, end or a time; 'ottla group seek' sets other \
+                 positions",
+            )),
+        }
     }
 
     /// Prints records until the end offsets or `--count` are reached, or a signal arrives.
@@ -77,20 +81,21 @@ impl Consume {
         client: &Client,
         consumer: &mut GroupConsumer,
         printer: &mut RecordPrinter,
-        stop: &StopSignal,
+        signal: &StopSignal,
     ) -> Result<(), CommandError> {
-        // With `--exit`, the offset at which each assigned partition ends.
+        // With `--exit`, the offset at which each assigned partition ends. Without it, the map
+        // stays empty, which sets no limit.
         let mut ends = BTreeMap::new();
         let mut closed = pin!(output_closed());
 
         while !self.is_limit_reached(printer) {
-            check_stop(stop)?;
+            check_signal(signal)?;
 
             let event = match consumer.next_ready()? {
                 Some(record) => Some(ConsumerEvent::Record(record)),
                 None => {
                     printer.flush()?;
-                    self.wait_for_event(consumer, &ends, stop, closed.as_mut())
+                    self.wait_for_event(consumer, &ends, signal, closed.as_mut())
                         .await?
                 }
             };
@@ -117,23 +122,35 @@ impl Consume {
         &self,
         consumer: &mut GroupConsumer,
         ends: &BTreeMap<TopicPartition, i64>,
-        stop: &StopSignal,
+        signal: &StopSignal,
         closed: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<Option<ConsumerEvent>, CommandError> {
-        let unassigned = consumer.unassigned();
+        // A member without partitions has no end offsets to reach, so `--exit` would wait forever.
+        // It ends instead once the group is stable and has still assigned nothing to this member.
+        let exits_if_unassigned = self.exit && ends.is_empty();
+        let stable_without_partitions = consumer.unassigned();
+
         tokio::select! {
             biased;
-            code = stop.wait() => Err(CommandError::Interrupted(code)),
+            code = signal.wait() => Err(CommandError::Interrupted(code)),
             () = closed => Err(io::Error::from(ErrorKind::BrokenPipe).into()),
             event = consumer.next_until(ends) => Ok(event?),
-            // A member without partitions has no end offsets to reach, so `--exit` would wait
-            // forever.
-            () = unassigned, if self.exit && ends.is_empty() => {
+            () = stable_without_partitions, if exits_if_unassigned => {
                 eprintln!("warning: the group has assigned all partitions to other members");
                 Ok(None)
             }
         }
     }
+}
+
+/// Shortens the default of `metadata.max.age.ms` from Kafka's five minutes, so that the member
+/// finds new partitions and topics within seconds.
+fn with_short_metadata_age(config: &ClientConfig) -> ClientConfig {
+    let mut config = config.clone();
+    if config.get(METADATA_AGE).is_none() {
+        config.set(METADATA_AGE, &METADATA_INTERVAL.as_millis().to_string());
+    }
+    config
 }
 
 async fn last_stable_offsets(
@@ -162,18 +179,18 @@ async fn leave_group(
         return result;
     }
 
-    let Err(error) = consumer.close().await else {
-        return result;
-    };
-
-    // A failed commit is the error of the command, unless an earlier error has ended it.
-    let failure = format!(
-        "failed to commit the offsets, so group {group} reads the last records again: {error}"
-    );
-    if let Ok(()) | Err(CommandError::Interrupted(_)) = result {
-        return Err(CommandError::Failed(failure));
+    if let Err(error) = consumer.close().await {
+        let message = format!(
+            "failed to commit the offsets, so group {group} reads the last records again: {error}"
+        );
+        match result {
+            Ok(()) | Err(CommandError::Interrupted(_)) => {
+                return Err(CommandError::Failed(message));
+            }
+            // The earlier error remains the error of the command.
+            Err(_) => eprintln!("warning: {message}"),
+        }
     }
-    eprintln!("warning: {failure}");
     result
 }
 

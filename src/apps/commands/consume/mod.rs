@@ -31,7 +31,7 @@ use super::error::permission;
 use super::record_format;
 use super::record_printer::{RecordOptions, RecordPrinter, output_closed};
 use super::schema_registry::SchemaOptions;
-use super::times::{check_offset, parse_time};
+use super::times::{parse_time, reject_timestamp_as_offset};
 use super::{CommandError, Connection};
 
 /// Time allowed for flushing the output after a signal, when consuming without a group.
@@ -113,20 +113,34 @@ pub struct Consume {
 /// Parses a position. As in rpk, a time may have the prefix `@`, which is required for milliseconds
 /// since the epoch.
 fn parse_bound(text: &str) -> Result<Bound, String> {
-    let position = match (text, text.parse::<i64>()) {
-        ("start" | "beginning" | "earliest" | "oldest", _) => Position::Earliest,
-        ("end" | "latest" | "newest", _) => Position::Latest,
+    if let Ok(offset) = text.parse::<i64>() {
         // A negative number counts back from the end of the partition.
-        (_, Ok(offset)) if offset < 0 => return Ok(Bound::BeforeEnd(offset.saturating_neg())),
-        (_, Ok(offset)) => Position::Offset(offset),
-        (_, Err(_)) => Position::Time(match text.strip_prefix('@') {
-            Some(time) => time.parse().or_else(|_| parse_time(time))?,
-            None => {
-                parse_time(text).map_err(|error| format!("{error}, start, end, or an offset"))?
-            }
-        }),
-    };
-    Ok(Bound::At(position))
+        if offset < 0 {
+            return Ok(Bound::BeforeEnd(offset.saturating_neg()));
+        }
+        return Ok(Bound::At(Position::Offset(offset)));
+    }
+
+    if let Some(time) = text.strip_prefix('@') {
+        let time_ms = time.parse::<i64>().or_else(|_| parse_time(time))?;
+        return Ok(Bound::At(Position::Time(time_ms)));
+    }
+
+    match text {
+        "start" | "beginning" | "earliest" | "oldest" => Ok(Bound::At(Position::Earliest)),
+        "end" | "latest" | "newest" => Ok(Bound::At(Position::Latest)),
+        _ => match parse_time(text) {
+            Ok(time_ms) => Ok(Bound::At(Position::Time(time_ms))),
+            Err(error) => Err(format!("{error}, start, end, or an offset")),
+        },
+    }
+}
+
+/// The offsets that the command reads without a group.
+struct ReadPlan {
+    range: RecordRange,
+    /// The high watermarks with `--exit`, and otherwise empty.
+    high_watermarks: BTreeMap<TopicPartition, i64>,
 }
 
 impl Consume {
@@ -215,11 +229,11 @@ impl Consume {
                 .await;
         }
 
-        let stop = StopSignal::listen(Some(FLUSH_LIMIT))?;
+        let signal = StopSignal::listen(Some(FLUSH_LIMIT))?;
         tokio::select! {
             biased;
-            result = self.consume_without_group(client, settings, printer, &stop) => result,
-            code = stop.wait() => Err(CommandError::Interrupted(code)),
+            result = self.consume_without_group(client, settings, printer, &signal) => result,
+            code = signal.wait() => Err(CommandError::Interrupted(code)),
             () = output_closed() => Ok(()),
         }
     }
@@ -229,18 +243,19 @@ impl Consume {
         client: Arc<Client>,
         settings: ConsumerSettings,
         printer: &mut RecordPrinter,
-        stop: &StopSignal,
+        signal: &StopSignal,
     ) -> Result<(), CommandError> {
         let partitions = self.partitions(&client).await?;
-        let Some(last) = self.last_records() else {
+        let Some(count) = self.last_count() else {
             return self
-                .consume_partitions(partitions, client, settings, printer, stop)
+                .consume_range(partitions, client, settings, printer, signal)
                 .await;
         };
 
-        let last_records = records::last(&client, &settings, &partitions, last, printer).await?;
+        // The search uses the printer's filters, so it returns the last records that match.
+        let last_records = records::last(&client, &settings, &partitions, count, printer).await?;
         for record in last_records {
-            check_stop(stop)?;
+            check_signal(signal)?;
             let record = printer.decoder.decode(record).await?;
             printer.print(&record)?;
         }
@@ -248,7 +263,7 @@ impl Consume {
     }
 
     /// Returns the number of records that `--last` or a negative `--count` selects.
-    fn last_records(&self) -> Option<i64> {
+    fn last_count(&self) -> Option<i64> {
         match (self.last, self.count) {
             (Some(last), _) => Some(i64::from(last)),
             (None, Some(count)) if count < 0 => Some(count.saturating_neg()),
@@ -257,54 +272,72 @@ impl Consume {
     }
 
     /// Prints the records of `partitions` between `--from` and `--until` or `--exit`.
-    async fn consume_partitions(
+    async fn consume_range(
         &self,
         partitions: Vec<TopicPartition>,
         client: Arc<Client>,
         settings: ConsumerSettings,
         printer: &mut RecordPrinter,
-        stop: &StopSignal,
+        signal: &StopSignal,
     ) -> Result<(), CommandError> {
-        if let Bound::At(Position::Offset(offset)) = self.from {
-            check_start_offset(&client, &partitions, offset).await?;
-        }
-
-        let latest = Bound::At(Position::Latest);
-        let until = if self.exit { Some(latest) } else { self.until };
-
-        // With `--exit` and `read_committed`, the range stops at the last stable offsets. If one of
-        // them is below the high watermark, an open transaction hides records, and the command
-        // warns at the end.
-        //
-        // Look up the high watermarks first. In the opposite order, a record written between the
-        // two lookups would put the high watermark above the stop, and cause a false warning.
-        let high_watermarks = if self.exit {
-            records::offsets(&client, &partitions, latest, Isolation::ReadUncommitted).await?
-        } else {
-            BTreeMap::new()
-        };
-        let range =
-            RecordRange::new(&client, &partitions, self.from, until, settings.isolation).await?;
-        if let Some(Bound::At(Position::Offset(offset))) = until {
-            check_offset(offset, range.stops.values().copied())?;
-        }
+        let plan = self
+            .plan_read(&client, &partitions, settings.isolation)
+            .await?;
 
         // The reader also follows new partitions and topics, unless `--partition` selects some.
         let subscription = self.subscription()?;
-        let growing = self.partitions.is_empty().then_some(subscription);
-        let mut reader = RangeReader::new(client.clone(), settings, &range, growing);
+        let subscription_to_follow = self.partitions.is_empty().then_some(subscription);
+        let mut reader = RangeReader::new(
+            client.clone(),
+            settings,
+            &plan.range,
+            subscription_to_follow,
+        );
+
         let outage = reader.outage();
         tokio::select! {
-            result = self.follow(&mut reader, printer, stop) => result?,
+            result = self.print_range(&mut reader, printer, signal) => result?,
             topic = self.wait_for_deletion(&client, outage) => {
                 return Err(CommandError::Failed(format!("topic {topic} was deleted")));
             }
         }
 
         if !self.is_limit_reached(printer) {
-            warn_of_open_transactions(&range.stops, &high_watermarks);
+            plan.warn_of_open_transactions();
         }
         Ok(())
+    }
+
+    /// Resolves `--from`, `--until` and `--exit` to offsets, and validates them.
+    async fn plan_read(
+        &self,
+        client: &Client,
+        partitions: &[TopicPartition],
+        isolation: Isolation,
+    ) -> Result<ReadPlan, CommandError> {
+        if let Bound::At(Position::Offset(offset)) = self.from {
+            check_start_offset(client, partitions, offset).await?;
+        }
+
+        // Look up the high watermarks before the range. Otherwise, a record written between the two
+        // lookups would look like an open transaction to `warn_of_open_transactions`.
+        let latest = Bound::At(Position::Latest);
+        let high_watermarks = if self.exit {
+            records::offsets(client, partitions, latest, Isolation::ReadUncommitted).await?
+        } else {
+            BTreeMap::new()
+        };
+
+        let until = if self.exit { Some(latest) } else { self.until };
+        let range = RecordRange::new(client, partitions, self.from, until, isolation).await?;
+        if let Some(Bound::At(Position::Offset(offset))) = until {
+            reject_timestamp_as_offset(offset, range.stops.values().copied())?;
+        }
+
+        Ok(ReadPlan {
+            range,
+            high_watermarks,
+        })
     }
 
     /// Prints warnings about outages. Returns only if the command reads a single topic and that
@@ -328,14 +361,14 @@ impl Consume {
     }
 
     /// Prints records until the range ends or `--count` is reached.
-    async fn follow(
+    async fn print_range(
         &self,
         reader: &mut RangeReader,
         printer: &mut RecordPrinter,
-        stop: &StopSignal,
+        signal: &StopSignal,
     ) -> Result<(), CommandError> {
         while !self.is_limit_reached(printer) {
-            check_stop(stop)?;
+            check_signal(signal)?;
 
             let Some(record) = next_record(reader, printer).await? else {
                 break;
@@ -385,6 +418,26 @@ impl Consume {
     }
 }
 
+impl ReadPlan {
+    /// Warns of partitions in which an open transaction made `--exit` stop early.
+    ///
+    /// With `read_committed`, the range ends at the last stable offset. That is below the high
+    /// watermark only while a transaction is open.
+    fn warn_of_open_transactions(&self) {
+        for (partition, high_watermark) in &self.high_watermarks {
+            if let Some(stop_offset) = self.range.stops.get(partition)
+                && stop_offset < high_watermark
+            {
+                eprintln!(
+                    "warning: {partition} has an open transaction, so records from offset \
+                     {stop_offset} on are not printed. To print them: -X \
+                     isolation.level=read_uncommitted"
+                );
+            }
+        }
+    }
+}
+
 /// Returns the next record, or `None` at the end of the range. Flushes the output before it waits,
 /// so that the user sees the earlier records meanwhile.
 async fn next_record(
@@ -406,44 +459,26 @@ async fn check_start_offset(
     partitions: &[TopicPartition],
     offset: i64,
 ) -> Result<(), CommandError> {
-    let Some(outside) = OutOfRange::check(client, partitions, offset).await? else {
+    let Some(out_of_range) = OutOfRange::check(client, partitions, offset).await? else {
         return Ok(());
     };
 
-    // If the offset looks like a Unix timestamp, prefer the error that suggests `@`.
-    check_offset(offset, [outside.end].into_iter())?;
-    if offset > outside.end {
-        return Err(usage(&outside.to_string()));
+    if offset > out_of_range.end {
+        // If the offset looks like a Unix timestamp, prefer the error that suggests `@`.
+        reject_timestamp_as_offset(offset, [out_of_range.end])?;
+        return Err(usage(&out_of_range.to_string()));
     }
 
-    eprintln!("warning: {outside}");
+    eprintln!("warning: {out_of_range}");
     Ok(())
 }
 
 /// Fails if a signal has arrived. Loops must call this for each record: while records are buffered,
 /// a loop never yields, so the `select!` around it cannot notice the signal.
-fn check_stop(stop: &StopSignal) -> Result<(), CommandError> {
-    match stop.received() {
+fn check_signal(signal: &StopSignal) -> Result<(), CommandError> {
+    match signal.received() {
         Some(code) => Err(CommandError::Interrupted(code)),
         None => Ok(()),
-    }
-}
-
-/// Warns of partitions in which an open transaction made `--exit` stop early. `stops` are the last
-/// stable offsets, and `ends` are the high watermarks.
-fn warn_of_open_transactions(
-    stops: &BTreeMap<TopicPartition, i64>,
-    ends: &BTreeMap<TopicPartition, i64>,
-) {
-    for (partition, end) in ends {
-        if let Some(stop) = stops.get(partition)
-            && stop < end
-        {
-            eprintln!(
-                "warning: {partition} has an open transaction, so records from offset {stop} on \
-                 are not printed. To print them: -X isolation.level=read_uncommitted"
-            );
-        }
     }
 }
 

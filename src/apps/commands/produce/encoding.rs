@@ -181,7 +181,7 @@ fn encode_part(
 
     let json = match notation {
         // Binary input is taken as the final bytes.
-        Notation::Base64 => return Ok(()),
+        Notation::Binary => return Ok(()),
         Notation::Json(json) => Cow::Borrowed(json),
         Notation::Text => {
             let text = str::from_utf8(bytes).map_err(|_| format!("the {name} is not UTF-8"))?;

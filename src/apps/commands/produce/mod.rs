@@ -1,7 +1,7 @@
 //! `ottla produce`: writes records to a topic.
 //!
-//! The command reads its input line by line, encodes each record, and passes it to a producer. A
-//! separate task waits for a signal, so that Ctrl-C also works while a read of the input blocks.
+//! This module turns the arguments or the lines of the input into records, and encodes them.
+//! `writer` sends them, and ends the command at the end of the input or after a signal.
 //!
 //! `encoding` applies the schemas of a registry, `placement` has the options for the bytes and the
 //! partition of a key, and `progress` counts the results.
@@ -9,24 +9,19 @@
 mod encoding;
 mod placement;
 mod progress;
+mod writer;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, IsTerminal as _, stderr, stdin};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use clap::Args;
 use ottla_base::{ErrorCode, Uuid};
-use ottla_client::producer::{Completed, Record, TopicWriter};
-use ottla_client::signals::Signals;
-use ottla_client::{Client, ClientError, Producer, ProducerSettings};
+use ottla_client::producer::Record;
+use ottla_client::{Client, ProducerSettings};
 use ottla_client_operations::records::Partitioner;
 use ottla_config::ClientConfig;
-use signal_hook::consts::{SIGINT, SIGTERM};
-use tokio::sync::Mutex;
-use tokio::time::timeout;
 
 use super::connection::block_on;
 use super::error::permission;
@@ -35,12 +30,10 @@ use super::producer_options::ProducerOptions;
 use super::record_format::unescape;
 use super::record_input::{InputFormat, InputRecord, Notation};
 use super::{CommandError, Connection};
-use encoding::{Encoders, EncodingOptions};
+use encoding::EncodingOptions;
 use placement::{KeyEncoding, PartitionerName};
-use progress::Progress;
+use writer::Writer;
 
-/// Time that the command waits for the broker after a signal.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Buffer for the input of `--file`.
 const FILE_BUFFER_BYTES: usize = 1 << 18;
 
@@ -132,40 +125,6 @@ fn parse_header(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Fails if the topic does not exist, so that a misspelled name is not auto-created. `option` is
-/// appended to the advice in the error message.
-pub async fn check_topic(client: &Client, topic: &str, option: &str) -> Result<(), CommandError> {
-    match client.topic(topic).await {
-        Ok(_) => Ok(()),
-        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
-            let problem = format!(
-                "topic {topic} does not exist. Create it with 'ottla topic create \
-                 {topic}'{option}."
-            );
-            Err(CommandError::Failed(problem))
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Producer and topic of this command.
-struct Writer {
-    producer: Arc<Producer<()>>,
-    topic: TopicWriter<()>,
-    encoders: Encoders,
-    progress: Arc<Progress>,
-    /// Held while a record is sent. After a signal, `finish_after_signal` holds it until the
-    /// process exits.
-    sending: Mutex<()>,
-    is_transactional: bool,
-    /// Whether SIGINT or SIGTERM has arrived. The signal handler sets this directly.
-    ///
-    /// In `generate | ottla produce`, Ctrl-C also ends `generate`. This command may then read the
-    /// end of its input before `finish_after_signal` wakes up. Without the flag, it would take the
-    /// truncated input as complete, and commit the transaction.
-    is_interrupted: Arc<AtomicBool>,
-}
-
 impl Produce {
     pub fn run(self) -> Result<(), CommandError> {
         block_on(self.produce())
@@ -191,10 +150,10 @@ impl Produce {
         let config = self.connection.client_config()?;
         let client = Arc::new(self.connection.connect().await?);
         if !self.create {
-            check_topic(&client, &self.topic, ", or add --create").await?;
+            check_topic(&client, &self.topic, Some("--create")).await?;
         }
 
-        let writer = self.open(client.clone(), &config).await?;
+        let writer = Arc::new(self.open_writer(client.clone(), &config).await?);
         // Check the key in its encoded form, because those bytes determine the partition.
         if self.tombstone {
             let record = self.tombstone_record(&writer)?;
@@ -202,29 +161,20 @@ impl Produce {
             placement::check_tombstone(&client, self, key).await?;
         }
 
-        let writer = Arc::new(writer);
-        let signals = writer.catch_signals()?;
-        if self.transactional {
-            writer.producer.begin()?;
-        }
-        let signal_task = tokio::spawn(finish_after_signal(writer.clone(), self.output, signals));
-
-        // After an invalid line, the earlier records are still flushed. `finish` then reports the
-        // error, and aborts the transaction if there is one.
+        let signal_task = writer.begin(self.output)?;
         let input_result = self.write_all(&writer).await;
-        writer.producer.flush().await;
-        if writer.is_interrupted.load(Ordering::SeqCst) {
-            // `finish_after_signal` exits the process.
-            return std::future::pending().await;
-        }
+        writer.close(input_result, signal_task, self.output).await
+    }
 
-        // Hold the lock, so that a signal cannot abort the transaction while it is being committed.
-        let _finishing = writer.sending.lock().await;
-        let result = writer.finish(input_result).await;
-        signal_task.abort();
-
-        writer.progress.print_summary(self.output)?;
-        result
+    /// Loads the schemas and opens the producer.
+    async fn open_writer(
+        &self,
+        client: Arc<Client>,
+        config: &ClientConfig,
+    ) -> Result<Writer, CommandError> {
+        let settings = self.producer_settings(&client, config)?;
+        let encoders = self.encoding.encoders(&self.topic, config).await?;
+        Writer::open(client, settings, &self.topic, encoders, self.transactional).await
     }
 
     fn producer_settings(
@@ -254,39 +204,6 @@ impl Produce {
         }
 
         Ok(settings)
-    }
-
-    /// Loads the schemas and opens the producer.
-    async fn open(
-        &self,
-        client: Arc<Client>,
-        config: &ClientConfig,
-    ) -> Result<Writer, CommandError> {
-        let settings = self.producer_settings(&client, config)?;
-        let encoders = self.encoding.encoders(&self.topic, config).await?;
-
-        let progress = Arc::new(Progress::new(&self.topic));
-        let on_completed = {
-            let progress = progress.clone();
-            move |batch: Completed<'_, ()>| progress.complete(&batch)
-        };
-        let linger = settings.linger;
-        let producer = Arc::new(Producer::open(client, settings, on_completed).await?);
-        tokio::spawn(progress::warn_if_stalled(
-            progress.clone(),
-            producer.clone(),
-            linger,
-        ));
-
-        Ok(Writer {
-            topic: producer.topic(&self.topic).await?,
-            producer,
-            encoders,
-            progress,
-            sending: Mutex::new(()),
-            is_transactional: self.transactional,
-            is_interrupted: Arc::default(),
-        })
     }
 
     /// Sends all records of the arguments or of the input.
@@ -368,7 +285,7 @@ impl Produce {
             let read_bytes = input.read_until(b'\n', &mut line)?;
 
             // After a signal, stop without sending the line, because it may be truncated.
-            let is_interrupted = writer.is_interrupted.load(Ordering::SeqCst);
+            let is_interrupted = writer.is_interrupted();
             let has_transaction_failed = self.transactional && writer.progress.has_failed();
             if read_bytes == 0 || is_interrupted || has_transaction_failed {
                 break;
@@ -417,8 +334,7 @@ impl Produce {
             .encode(key.as_bytes())
             .ok_or_else(|| format!("the key '{key}' cannot be written as a {form}"))?;
         record.key = Some(bytes.to_vec().into());
-        // This notation marks binary data, which is not encoded with a schema.
-        record.key_notation = Notation::Base64;
+        record.key_notation = Notation::Binary;
         Ok(())
     }
 
@@ -434,7 +350,7 @@ impl Produce {
 
         match (self.partitioner, record.key.as_deref()) {
             (Some(PartitionerName::Crc32), Some(key)) => {
-                Some(Partitioner::Crc32.partition(key, writer.topic.partition_count()))
+                Some(Partitioner::Crc32.partition(key, writer.partition_count()))
             }
             _ => None,
         }
@@ -465,93 +381,28 @@ impl Produce {
             headers: &headers,
         };
 
-        let _sending = writer.sending.lock().await;
-        writer.progress.add_sent();
-        writer.topic.send(record, ()).await;
+        writer.send(record).await;
     }
 }
 
-impl Writer {
-    /// Catches the signals that end the command, and lets their handlers set `is_interrupted`.
-    fn catch_signals(&self) -> Result<Signals, CommandError> {
-        let signals = Signals::new()?;
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, self.is_interrupted.clone())?;
+/// Fails if the topic does not exist, so that a misspelled name is not auto-created. If the command
+/// has an option that creates the topic, the error suggests that `create_option`.
+pub async fn check_topic(
+    client: &Client,
+    topic: &str,
+    create_option: Option<&str>,
+) -> Result<(), CommandError> {
+    match client.topic(topic).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+            let mut advice = format!("Create it with 'ottla topic create {topic}'");
+            if let Some(option) = create_option {
+                advice = format!("{advice}, or add {option}");
+            }
+            Err(CommandError::Failed(format!(
+                "topic {topic} does not exist. {advice}."
+            )))
         }
-        Ok(signals)
+        Err(error) => Err(error.into()),
     }
-
-    /// Returns the result of the command, and ends its transaction. The transaction is committed
-    /// only if the input was valid and all records were written.
-    async fn finish(&self, input_result: Result<(), CommandError>) -> Result<(), CommandError> {
-        let written = input_result.and_then(|()| self.progress.result());
-        if !self.is_transactional {
-            return written;
-        }
-
-        if let Err(error) = written {
-            self.abort().await;
-            return Err(error);
-        }
-        if let Err(error) = self.producer.commit().await {
-            self.abort().await;
-            return Err(error.into());
-        }
-        Ok(())
-    }
-
-    /// Aborts the transaction, and counts its records as failed.
-    async fn abort(&self) {
-        let is_fenced = |error: &ClientError| {
-            let fenced = [ErrorCode::ProducerFenced, ErrorCode::InvalidProducerEpoch];
-            error.code().is_some_and(|code| fenced.contains(&code))
-        };
-
-        // A fencing error counts as success: a new producer with the same id, or `ottla txn abort`,
-        // has already aborted the transaction.
-        if let Err(error) = self.producer.abort().await
-            && !is_fenced(&error)
-        {
-            eprintln!(
-                "failed to abort the transaction; the broker aborts it after its timeout: {error}"
-            );
-        }
-
-        self.progress.discard();
-    }
-}
-
-/// Waits for a signal, then flushes the records read so far or aborts the transaction, and exits
-/// the process. Gives up on the broker after [`FINISH_TIMEOUT`] or a second signal.
-async fn finish_after_signal(writer: Arc<Writer>, output: Output, mut signals: Signals) {
-    let code = signals.next().await;
-
-    // The future returns the guard, so that no further record is sent before the process exits.
-    let finish = async {
-        let sending = writer.sending.lock().await;
-        if writer.is_transactional {
-            writer.abort().await;
-        } else {
-            writer.producer.flush().await;
-        }
-        sending
-    };
-    let sending = tokio::select! {
-        sending = timeout(FINISH_TIMEOUT, finish) => sending.ok(),
-        _ = signals.next() => None,
-    };
-
-    let has_given_up = sending.is_none();
-    if has_given_up {
-        writer.progress.give_up();
-        if writer.is_transactional {
-            writer.progress.discard();
-        }
-    }
-
-    let _ = writer.progress.print_summary(output);
-    if let Err(error) = writer.progress.result() {
-        eprintln!("error: {error}");
-    }
-    std::process::exit(code.into());
 }

@@ -53,6 +53,7 @@ pub async fn check_tombstone(
     options: &Produce,
     key: &[u8],
 ) -> Result<(), CommandError> {
+    // Only the partition count and the authorized operations of the response are used.
     let name = options.topic.as_str();
     let mut topics = client
         .topics_with_elr(&[name], PARTITIONS_PER_RESPONSE)
@@ -74,10 +75,10 @@ pub async fn check_tombstone(
 
     let is_partition_chosen = options.partition.is_some() || options.partitioner.is_some();
     if !is_partition_chosen
-        && let Some(partitions) = Partitioner::disagreement(key, topic.partitions.len())
+        && let Some(explanation) = Partitioner::disagreement(key, topic.partitions.len())
     {
         eprintln!(
-            "warning: the tombstone follows the Java client. {partitions} Choose with \
+            "warning: the tombstone follows the Java client. {explanation} Choose with \
              --partitioner or --partition."
         );
     }
@@ -86,12 +87,13 @@ pub async fn check_tombstone(
 
 /// Returns whether a topic is compacted, or `None` if its cleanup policy cannot be read.
 async fn is_compacted(client: &Client, topic: &str) -> Option<bool> {
-    let topics = client
+    let configs_by_topic = client
         .topic_configs(&[topic], Some("cleanup.policy"))
         .await
         .ok()?;
-    // One config of one topic was requested. The two `flatten` calls skip an error and enter the
-    // list of configs.
-    let policy = topics.into_values().flatten().flatten().next()?;
-    Some(policy.value?.contains("compact"))
+
+    // The response has one topic with one config.
+    let configs = configs_by_topic.into_values().find_map(Result::ok)?;
+    let policy = configs.first()?.value.as_deref()?;
+    Some(policy.contains("compact"))
 }

@@ -36,14 +36,14 @@ pub struct Trim {
 
 /// Records to delete from a partition.
 #[derive(Serialize)]
-struct Trimmed {
+struct Deletion {
     topic: String,
     partition: i32,
     old_start_offset: i64,
     new_start_offset: i64,
 }
 
-impl Trimmed {
+impl Deletion {
     /// Describes the deletion for the confirmation.
     fn describe(&self) -> String {
         let name = format!("{}-{}", self.topic, self.partition);
@@ -67,57 +67,48 @@ fn parse_position(text: &str) -> Result<Position, String> {
 
 impl Trim {
     pub async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
-        let mut trimmed = self.plan(client).await?;
-        if trimmed.is_empty() {
-            return output.print(&trimmed, || println!("there are no such records"));
+        // `find` returns a list, which has one topic for the one name.
+        let mut deletions = Vec::new();
+        for topic in selection::find(client, std::slice::from_ref(&self.name)).await? {
+            deletions.extend(self.plan(client, &topic).await?);
+        }
+        if deletions.is_empty() {
+            return output.print(&deletions, || println!("there are no such records"));
         }
 
-        let lines: Vec<String> = trimmed.iter().map(Trimmed::describe).collect();
-        if !self.confirm.ask(client, output, &trimmed, &lines)? {
+        let lines: Vec<String> = deletions.iter().map(Deletion::describe).collect();
+        if !self.confirm.ask(client, output, &deletions, &lines)? {
             return Ok(());
         }
 
-        let offsets = trimmed.iter().map(|partition| {
-            let name = TopicPartition::new(partition.topic.as_str(), partition.partition);
-            (name, partition.new_start_offset)
+        let start_offsets = deletions.iter().map(|deletion| {
+            let name = TopicPartition::new(deletion.topic.as_str(), deletion.partition);
+            (name, deletion.new_start_offset)
         });
-        let results = client.delete_records(&offsets.collect()).await;
+        let results = client.delete_records(&start_offsets.collect()).await;
 
+        // Only the successful deletions are printed.
         let mut failures = Vec::new();
-        for (partition, result) in results {
+        for (name, result) in results {
             if let Err(error) = result {
-                failures.push(format!("{partition}: {error}"));
-                trimmed.retain(|trimmed| trimmed.partition != partition.partition);
+                failures.push(format!("{name}: {error}"));
+                deletions.retain(|deletion| deletion.partition != name.partition);
             }
         }
 
-        output.print(&trimmed, || {
-            for row in &trimmed {
+        output.print(&deletions, || {
+            for deletion in &deletions {
                 println!(
                     "{}-{} now starts at offset {}",
-                    row.topic, row.partition, row.new_start_offset
+                    deletion.topic, deletion.partition, deletion.new_start_offset
                 );
             }
         })?;
         fail_if_any(&failures)
     }
 
-    /// Returns the selected partitions that have records before `--before`.
-    async fn plan(&self, client: &Client) -> Result<Vec<Trimmed>, CommandError> {
-        let topics = selection::find(client, std::slice::from_ref(&self.name)).await?;
-
-        let mut trimmed = Vec::new();
-        for topic in &topics {
-            trimmed.extend(self.plan_topic(client, topic).await?);
-        }
-        Ok(trimmed)
-    }
-
-    async fn plan_topic(
-        &self,
-        client: &Client,
-        topic: &Topic,
-    ) -> Result<Vec<Trimmed>, CommandError> {
+    /// Returns a deletion for each selected partition that has records before `--before`.
+    async fn plan(&self, client: &Client, topic: &Topic) -> Result<Vec<Deletion>, CommandError> {
         let positions = self.positions(topic)?;
         let requested = client
             .find_positions(&positions, Isolation::ReadUncommitted)
@@ -137,25 +128,24 @@ impl Trim {
             return Err(offset_after_end(offset));
         }
 
-        let mut trimmed = Vec::new();
-        for (partition, requested_offset) in requested {
-            let Some(log) = logs.get(&partition.partition) else {
-                let problem = format!("{partition} has no leader");
-                return Err(CommandError::Failed(problem));
+        let mut deletions = Vec::new();
+        for (name, requested_offset) in requested {
+            let Some(log) = logs.get(&name.partition) else {
+                return Err(CommandError::Failed(format!("{name} has no leader")));
             };
 
             // The same offset applies to all partitions, so it may lie after the end of this one.
             let new_start_offset = requested_offset.min(log.end);
             if new_start_offset > log.start {
-                trimmed.push(Trimmed {
+                deletions.push(Deletion {
                     topic: topic.name.clone(),
-                    partition: partition.partition,
+                    partition: name.partition,
                     old_start_offset: log.start,
                     new_start_offset,
                 });
             }
         }
-        Ok(trimmed)
+        Ok(deletions)
     }
 
     /// Returns the position of `--before` for each selected partition. Fails if the topic does not

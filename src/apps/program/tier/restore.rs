@@ -4,14 +4,23 @@
 //! The *source* is a topic whose segments are in the store, for example a topic of a lost cluster.
 //! The *target* is a new topic, which receives a copy of each segment. The source is never changed.
 //!
-//! The command keeps no state of its own. Two settings of the target, [`CLOSED`] and [`COPYING`],
-//! show how far the restore is, so the same command continues after an interruption:
+//! The *plan* lists the segments of the source by partition. The *catalog* lists the segments that
+//! `__remote_log_metadata` records, which are those that the brokers know.
+//!
+//! The command keeps no state of its own. Two settings of the target, [`REJECT_RECORDS`] and
+//! [`COPY_IN_PROGRESS`], show how far the restore is, so the same command continues after an
+//! interruption:
 //!
 //! 1. The target is created with both settings.
 //! 2. The segments are copied and recorded in `__remote_log_metadata`.
-//! 3. [`COPYING`] is removed. The replicas then move their empty logs to the offset after the last
-//!    restored segment.
-//! 4. The open transactions are aborted, and [`CLOSED`] is removed. Clients can now produce.
+//! 3. [`COPY_IN_PROGRESS`] is removed. The replicas then move their empty logs to the offset after
+//!    the last restored segment.
+//! 4. The open transactions are aborted, and [`REJECT_RECORDS`] is removed. Clients can now
+//!    produce.
+//!
+//! [`Restore`] selects the source and performs step 1, and [`RestoreJob`] performs the other steps.
+//! A segment that cannot be restored does not stop them. It is recorded as a *problem*, a message
+//! with which the command fails after it has restored the rest.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,12 +47,12 @@ use super::{StoreOptions, failed, size};
 
 /// Setting that makes the target reject all records. A record that a client produced during the
 /// restore would get an offset that belongs to a restored record.
-const CLOSED: (&str, &str) = ("max.message.bytes", "0");
+const REJECT_RECORDS: (&str, &str) = ("max.message.bytes", "0");
 /// Setting that shows the leaders of the target that its list of segments is still incomplete.
-const COPYING: (&str, &str) = ("remote.log.copy.disable", "true");
+const COPY_IN_PROGRESS: (&str, &str) = ("remote.log.copy.disable", "true");
 /// Settings of the new topic. Its retention is unlimited, because the store does not record the
 /// retention of the source, and the default could delete the restored records at once.
-const CONFIGS: [(&str, &str); 6] = [
+const TARGET_CONFIGS: [(&str, &str); 6] = [
     ("remote.storage.enable", "true"),
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
@@ -114,8 +123,23 @@ struct PartitionRow {
 /// The topic that a restore fills.
 struct TargetTopic {
     topic: Topic,
-    /// Whether the topic still has [`COPYING`].
-    is_copying: bool,
+    phase: Phase,
+}
+
+/// How far the restore of a target has progressed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The target has [`COPY_IN_PROGRESS`], so segments may be added to it.
+    Copying,
+    /// An earlier attempt has removed [`COPY_IN_PROGRESS`], so the list of segments is final.
+    Finishing,
+}
+
+/// The result of copying one segment.
+enum CopyOutcome {
+    Copied,
+    /// The source no longer has the segment. The error names the missing object.
+    SourceMissing(TierError),
 }
 
 impl Restore {
@@ -146,7 +170,7 @@ impl Restore {
         let (plan, mut problems) = plan_restore(store, &source, listing).await?;
         print_plan(&plan, output)?;
 
-        problems.extend(gaps(&plan, |partition| plan.offsets(partition)));
+        problems.extend(describe_gaps(&plan, |partition| plan.offsets(partition)));
         fail_if_any(&problems)
     }
 
@@ -169,7 +193,7 @@ impl Restore {
         let (plan, mut problems) = plan_restore(&store, &source, listing).await?;
         print_plan(&plan, output)?;
 
-        let TargetTopic { topic, is_copying } = match unfinished {
+        let target = match unfinished {
             Some(target) => target,
             None => self.create(&client, new_name, &plan).await?,
         };
@@ -178,19 +202,16 @@ impl Restore {
              this command again."
         );
 
-        let target = StoredTopic {
-            name: topic.name.clone(),
-            id: topic.id,
-        };
         let job = RestoreJob {
             client,
             store,
             source,
-            target,
             plan,
-            topic,
+            target: target.topic,
+            initial_phase: target.phase,
+            concurrency: self.concurrency.into(),
         };
-        match job.run(is_copying, self.concurrency.into()).await {
+        match job.run().await {
             Ok(new_problems) => problems.extend(new_problems),
             Err(error) => {
                 eprintln!("The restore of {new_name} is incomplete.");
@@ -210,36 +231,35 @@ impl Restore {
         fail_if_any(&problems)
     }
 
-    /// Returns the one selected topic other than `target`. If there are several, lists them and
+    /// Returns the one selected topic other than the target. If there are several, lists them and
     /// fails.
     async fn only_source(
         &self,
         store: &RemoteStore,
         name: &str,
-        target: Option<Uuid>,
+        target_id: Option<Uuid>,
         output: Output,
     ) -> Result<(StoredTopic, Listing), CommandError> {
-        let sources = self.sources(store, target).await?;
-        match <[_; 1]>::try_from(sources) {
-            Ok([only]) => Ok(only),
-            Err(several) => {
-                print_topics(&several, output)?;
-                Err(CommandError::Usage(format!(
-                    "{store} has several topics named {name}. Select one with --id"
-                )))
-            }
+        let mut sources = self.sources(store, target_id).await?;
+        if sources.len() == 1 {
+            return Ok(sources.remove(0));
         }
+
+        print_topics(&sources, output)?;
+        Err(CommandError::Usage(format!(
+            "{store} has several topics named {name}. Select one with --id"
+        )))
     }
 
-    /// Returns the selected topics that have segments, except `target`. Fails if there is none.
+    /// Returns the selected topics that have segments, except the target. Fails if there is none.
     async fn sources(
         &self,
         store: &RemoteStore,
-        target: Option<Uuid>,
+        target_id: Option<Uuid>,
     ) -> Result<Vec<(StoredTopic, Listing)>, CommandError> {
         let mut sources = Vec::new();
         for topic in store.topics().await.map_err(failed)? {
-            if !self.selects(&topic) || target == Some(topic.id) {
+            if !self.selects(&topic) || target_id == Some(topic.id) {
                 continue;
             }
 
@@ -280,9 +300,9 @@ impl Restore {
         plan: &RestorePlan,
     ) -> Result<TargetTopic, CommandError> {
         let partitions = self.partition_count(plan)?;
-        let mut configs: BTreeMap<_, _> = CONFIGS
+        let mut configs: BTreeMap<_, _> = TARGET_CONFIGS
             .into_iter()
-            .chain([CLOSED, COPYING])
+            .chain([REJECT_RECORDS, COPY_IN_PROGRESS])
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
         // Start the target with a leader epoch above those of all restored records. Clients reject
@@ -315,7 +335,7 @@ impl Restore {
         .await?;
         Ok(TargetTopic {
             topic,
-            is_copying: true,
+            phase: Phase::Copying,
         })
     }
 
@@ -391,15 +411,20 @@ async fn unfinished_restore(
             .filter(|entry| entry.source == ConfigSource::Topic)
             .any(|entry| entry.name == key && entry.value.as_deref() == Some(value))
     };
-    if has_config(CLOSED) && CONFIGS.into_iter().all(has_config) {
-        let is_copying = has_config(COPYING);
-        return Ok(Some(TargetTopic { topic, is_copying }));
+    let is_target = has_config(REJECT_RECORDS) && TARGET_CONFIGS.into_iter().all(has_config);
+    if !is_target {
+        return Err(CommandError::Failed(format!(
+            "topic {name} exists already. If a client has created it, stop the clients and delete \
+             it. For another copy, choose a name with --as"
+        )));
     }
 
-    Err(CommandError::Failed(format!(
-        "topic {name} exists already. If a client has created it, stop the clients and delete it. \
-         For another copy, choose a name with --as"
-    )))
+    let phase = if has_config(COPY_IN_PROGRESS) {
+        Phase::Copying
+    } else {
+        Phase::Finishing
+    };
+    Ok(Some(TargetTopic { topic, phase }))
 }
 
 fn print_topics(topics: &[(StoredTopic, Listing)], output: Output) -> Result<(), CommandError> {
@@ -467,7 +492,7 @@ fn print_plan(plan: &RestorePlan, output: Output) -> Result<(), CommandError> {
 
 /// Describes the partitions that have a gap. `offsets` returns the contiguous ranges of offsets
 /// that the segments of a partition cover.
-fn gaps(plan: &RestorePlan, offsets: impl Fn(i32) -> Vec<Range<i64>>) -> Vec<String> {
+fn describe_gaps(plan: &RestorePlan, offsets: impl Fn(i32) -> Vec<Range<i64>>) -> Vec<String> {
     let mut gaps = Vec::new();
     for &partition in plan.partitions.keys() {
         let ranges = offsets(partition);
@@ -490,44 +515,48 @@ struct RestoreJob {
     client: Arc<Client>,
     store: RemoteStore,
     source: StoredTopic,
-    target: StoredTopic,
     plan: RestorePlan,
-    /// Metadata of `target` in the cluster.
-    topic: Topic,
+    target: Topic,
+    /// The phase that the target was in when this job began.
+    initial_phase: Phase,
+    /// Number of segments that are copied at the same time.
+    concurrency: usize,
 }
 
 impl RestoreJob {
     /// Completes the restore. Returns a message for each skipped segment and each gap.
-    async fn run(&self, is_copying: bool, concurrency: usize) -> Result<Vec<String>, CommandError> {
+    async fn run(&self) -> Result<Vec<String>, CommandError> {
         let mut metadata = MetadataReader::load(self.client.clone()).await?;
         self.wait_for_metadata_topic(&mut metadata).await?;
         if !self.target_matches_plan(&metadata) {
             return Err(self.source_mismatch());
         }
 
-        // Step 2.
-        let mut problems = self.copy(&metadata, is_copying, concurrency).await?;
+        // Step 2: copy the segments, and find the offsets that the target still lacks.
+        let mut problems = self.copy_missing_segments(&metadata).await?;
         let catalog = metadata.refresh().await?;
-        let gaps = gaps(&self.plan, |partition| {
-            catalog.offsets(self.topic.id, partition)
+        let gaps = describe_gaps(&self.plan, |partition| {
+            catalog.offsets(self.target.id, partition)
         });
         let has_gaps = !gaps.is_empty();
         problems.extend(gaps);
 
-        // Steps 3 and 4.
-        self.remove_config(COPYING).await?;
+        // Step 3: let the replicas continue after the restored segments.
+        self.remove_config(COPY_IN_PROGRESS).await?;
+
+        // Step 4: finish each partition, and then accept records.
         for &index in self.plan.partitions.keys() {
-            let partition = TopicPartition::new(&*self.topic.name, index);
-            // The metadata lists no restored segment for a partition of the plan, as if the target
-            // was filled from another source.
-            let Some(end_offset) = catalog.restored_end(self.topic.id, index) else {
+            let partition = TopicPartition::new(&*self.target.name, index);
+            // Each partition of the plan must have a restored segment by now. If one has none, the
+            // target is assumed to have been filled from another source.
+            let Some(end_offset) = catalog.restored_end(self.target.id, index) else {
                 return Err(self.source_mismatch());
             };
             self.finish_partition(&partition, end_offset, has_gaps)
                 .await?;
         }
+        self.remove_config(REJECT_RECORDS).await?;
 
-        self.remove_config(CLOSED).await?;
         Ok(problems)
     }
 
@@ -571,32 +600,42 @@ impl RestoreJob {
     /// Returns whether the partitions, leader epochs and segments of the target fit the plan. They
     /// may not if an interrupted restore had another source.
     fn target_matches_plan(&self, metadata: &MetadataReader) -> bool {
-        let leader_epoch = self.plan.leader_epoch();
-        let fits = |index: &i32| {
-            let partition = self.topic.partition(*index);
-            partition.is_some_and(|partition| partition.leader_epoch >= leader_epoch)
-        };
+        let required_epoch = self.plan.leader_epoch();
+        for &index in self.plan.partitions.keys() {
+            let Some(partition) = self.target.partition(index) else {
+                return false;
+            };
+            if partition.leader_epoch < required_epoch {
+                return false;
+            }
+        }
 
-        self.plan.partitions.keys().all(fits)
-            && self.plan.is_source_of(self.topic.id, &metadata.catalog)
+        self.plan.is_source_of(self.target.id, &metadata.catalog)
     }
 
     fn source_mismatch(&self) -> CommandError {
         CommandError::Failed(format!(
             "{} is an interrupted restore of a different source. Delete it, and run the command \
              again",
-            self.topic.name
+            self.target.name
         ))
     }
 
-    /// Copies the segments. Returns a message for each segment that was deleted before its copy.
-    async fn copy(
+    /// Returns the name and id under which the store keeps the segments of the target.
+    fn target_in_store(&self) -> StoredTopic {
+        StoredTopic {
+            name: self.target.name.clone(),
+            id: self.target.id,
+        }
+    }
+
+    /// Copies the segments that the target lacks. Returns a message for each segment that was
+    /// deleted before its copy.
+    async fn copy_missing_segments(
         &self,
         metadata: &MetadataReader,
-        is_copying: bool,
-        concurrency: usize,
     ) -> Result<Vec<String>, CommandError> {
-        let target = &self.target;
+        let target = &self.target_in_store();
 
         // Mark the target in the store until all copies are done. If it ever becomes the source of
         // another restore, the mark shows that it lacks segments.
@@ -607,9 +646,9 @@ impl RestoreJob {
 
         let listing = self.store.listing(target).await.map_err(failed)?;
         let writer = MetadataWriter::open(self.client.clone()).await?;
-        let segments = self.segments_to_copy(metadata, &listing, is_copying);
+        let segments = self.segments_to_copy(metadata, &listing);
         let skipped = self
-            .copy_segments(segments, &writer, metadata.partitions(), concurrency)
+            .copy_segments(segments, &writer, metadata.partitions())
             .await?;
 
         self.store
@@ -624,46 +663,46 @@ impl RestoreJob {
     /// If the source still belongs to a running cluster, its retention deletes the oldest segments
     /// during the restore. In this order, the target then only starts at a later offset, instead of
     /// having a gap in the middle.
-    ///
-    /// If `is_copying` is false, an earlier attempt has finished step 2, and no segment is added to
-    /// the metadata. Recorded segments whose objects are missing are still copied again, because
-    /// that attempt may have written them to the wrong store.
     fn segments_to_copy(
         &self,
         metadata: &MetadataReader,
         listing: &Listing,
-        is_copying: bool,
     ) -> Vec<&SourceSegment> {
-        let needs_copy = |segment: &&SourceSegment| {
-            if segment.is_restored(self.target.id, &metadata.catalog) {
-                !segment.is_stored(self.target.id, listing)
-            } else {
-                is_copying
-            }
-        };
+        let may_add_segments = self.initial_phase == Phase::Copying;
 
-        let newest_first = self.plan.partitions.values().flatten().rev();
-        newest_first.filter(needs_copy).collect()
+        let mut segments = Vec::new();
+        for segment in self.plan.partitions.values().flatten().rev() {
+            let is_in_catalog = segment.is_restored(self.target.id, &metadata.catalog);
+            let is_new = !is_in_catalog && may_add_segments;
+            // An earlier attempt may have written the objects to the wrong store. They are copied
+            // again in either phase, because that adds no segment to the catalog.
+            let lacks_objects = is_in_catalog && !segment.is_stored(self.target.id, listing);
+
+            if is_new || lacks_objects {
+                segments.push(segment);
+            }
+        }
+        segments
     }
 
-    /// Copies up to `concurrency` segments at a time, and reports the progress. Returns a message
-    /// for each segment that the source no longer has.
+    /// Copies several segments at a time, and reports the progress. Returns a message for each
+    /// segment that the source no longer has.
     async fn copy_segments(
         &self,
         segments: Vec<&SourceSegment>,
         writer: &MetadataWriter,
         metadata_partitions: usize,
-        concurrency: usize,
     ) -> Result<Vec<String>, CommandError> {
         let mut remaining = segments.len();
         let mut reported_at = Instant::now();
         let mut skipped = Vec::new();
+
         let mut copies = stream::iter(segments)
             .map(|segment| self.copy_segment(segment, writer, metadata_partitions))
-            .buffer_unordered(concurrency);
+            .buffer_unordered(self.concurrency);
         while let Some(outcome) = copies.next().await {
-            if let Some(message) = outcome? {
-                skipped.push(message);
+            if let CopyOutcome::SourceMissing(error) = outcome? {
+                skipped.push(format!("skipped a segment: {error}"));
             }
 
             remaining -= 1;
@@ -677,36 +716,40 @@ impl RestoreJob {
     }
 
     /// Copies a segment, and records the start and the end of the copy in the metadata topic, as a
-    /// broker does. Returns a message if the source no longer has the segment.
+    /// broker does.
     async fn copy_segment(
         &self,
         segment: &SourceSegment,
         writer: &MetadataWriter,
         metadata_partitions: usize,
-    ) -> Result<Option<String>, CommandError> {
-        let write_record = async |is_finished| {
-            let (partition, value) = segment
-                .metadata_record(&self.target, metadata_partitions, is_finished, now_ms())
-                .map_err(failed)?;
-            writer.write(partition, value).await
-        };
+    ) -> Result<CopyOutcome, CommandError> {
+        let target = self.target_in_store();
 
-        // The argument is `is_finished`: the first record only announces the copy.
-        write_record(false).await?;
-        let copied = self
+        let is_finished = false;
+        let (partition, copy_started) = segment
+            .metadata_record(&target, metadata_partitions, is_finished, now_ms())
+            .map_err(failed)?;
+        writer.write(partition, copy_started).await?;
+
+        let result = self
             .store
-            .restore_segment(&self.source, segment, &self.target, now_ms())
+            .restore_segment(&self.source, segment, &target, now_ms())
             .await;
-        match copied {
-            Ok(()) => {
-                write_record(true).await?;
-                Ok(None)
-            }
+        match result {
+            Ok(()) => {}
             Err(error @ TierError::NotFound { .. }) => {
-                Ok(Some(format!("skipped a segment: {error}")))
+                return Ok(CopyOutcome::SourceMissing(error));
             }
-            Err(error) => Err(failed(error)),
+            Err(error) => return Err(failed(error)),
         }
+
+        let is_finished = true;
+        let (partition, copy_finished) = segment
+            .metadata_record(&target, metadata_partitions, is_finished, now_ms())
+            .map_err(failed)?;
+        writer.write(partition, copy_finished).await?;
+
+        Ok(CopyOutcome::Copied)
     }
 
     /// Waits until all replicas have the same log end offset, at least `end`.
@@ -751,7 +794,7 @@ impl RestoreJob {
         &self,
         partition: &TopicPartition,
     ) -> Result<Vec<i64>, ClientError> {
-        let topic = self.client.topic(&self.topic.name).await?;
+        let topic = self.client.topic(&self.target.name).await?;
         let Some(state) = topic.partition(partition.partition) else {
             return Ok(Vec::new());
         };
@@ -777,7 +820,7 @@ impl RestoreJob {
         producers.retain(|producer| producer.current_txn_start_offset >= 0);
 
         for producer in &producers {
-            let target = AbortTarget {
+            let transaction = AbortTarget {
                 partition: partition.clone(),
                 producer_id: producer.producer_id.0,
                 producer_epoch: producer.producer_epoch as i16,
@@ -786,7 +829,7 @@ impl RestoreJob {
                 coordinator_epoch: 0,
             };
             self.client
-                .retry(|| self.client.abort_transaction(&target))
+                .retry(|| self.client.abort_transaction(&transaction))
                 .await?;
 
             eprintln!(
@@ -804,7 +847,7 @@ impl RestoreJob {
         let topics = tiering::status(&self.client).await?.topics;
         let error = topics
             .into_iter()
-            .find(|status| status.topic == self.topic.name)
+            .find(|status| status.topic == self.target.name)
             .and_then(|status| status.error);
 
         match error {
@@ -817,7 +860,7 @@ impl RestoreJob {
     }
 
     async fn remove_config(&self, (key, _): (&str, &str)) -> Result<(), CommandError> {
-        let resource = ConfigResource::new(ResourceKind::Topic, &self.topic.name);
+        let resource = ConfigResource::new(ResourceKind::Topic, &self.target.name);
         let removal = [(key.to_owned(), None)];
         let validate_only = false;
         self.client

@@ -88,7 +88,11 @@ impl Variables {
 
     /// Adds the defaults and the arguments for formatting that the variables stand for.
     pub fn translate(&self, container: &mut Container) -> Result<()> {
-        self.add_quorum(container);
+        self.add_dynamic_quorum(container);
+        // Such a node could not create internal topics with Kafka's default of three replicas.
+        if self.is_single_node(container) {
+            container.default_to_one_replica();
+        }
 
         let listeners = listeners(container);
         if listeners.iter().any(Listener::has_tls) {
@@ -102,18 +106,9 @@ impl Variables {
         }
 
         for listener in listeners {
-            let name = &listener.name;
-
-            // The name of `KAFKA_TLS_<LISTENER>_CLIENT_AUTH` varies, so it is not in `NAMES`. Like
-            // any other `KAFKA_*` variable, it has become a setting, `tls.<listener>.client.auth`.
-            // Replace that with the real key.
-            let client_auth_key = format!("tls.{}.client.auth", name.replace('_', "."));
-            if let Some(mode) = container.take(&client_auth_key) {
-                container.set_default(&format!("listener.name.{name}.ssl.client.auth"), &mode);
-            }
-
+            translate_client_auth(container, &listener.name);
             if listener.has_sasl() {
-                self.add_logins(container, name)?;
+                self.add_logins(container, &listener.name)?;
             }
         }
 
@@ -136,33 +131,39 @@ impl Variables {
         }
     }
 
-    /// Adds the defaults for the controller quorum, and for a node that is alone in its cluster.
-    fn add_quorum(&self, container: &mut Container) {
-        let count = |voters: &str| voters.split(',').count();
+    /// Configures a dynamic quorum for a controller, unless it has static voters or its arguments
+    /// for formatting already select a quorum.
+    fn add_dynamic_quorum(&self, container: &mut Container) {
         let roles = container.get("process.roles").unwrap_or_default();
         let is_controller = roles.contains("controller");
-        // There are only two roles, so a list names both.
-        let is_combined = roles.contains(',');
-        let static_voters = container.get("controller.quorum.voters").map(count);
+        let has_static_voters = container.get("controller.quorum.voters").is_some();
+        if !is_controller || has_static_voters || container.format.has_quorum_option() {
+            return;
+        }
+
+        // The controller starts a quorum of its own, unless it is told about other controllers.
         let initial_controllers = self.get("INITIAL_CONTROLLERS");
+        let is_standalone = initial_controllers.is_none() && !names_other_controllers(container);
 
-        // Nothing defines the voters, so the quorum is dynamic. The controller starts a quorum of
-        // its own, unless the settings refer to other controllers.
-        if is_controller && static_voters.is_none() && !container.format.has_quorum_option() {
-            let is_standalone =
-                initial_controllers.is_none() && !names_other_controllers(container);
-            container.is_standalone_by_default = is_standalone;
-            container.format.standalone = is_standalone;
-            container.format.initial_controllers = initial_controllers.map(str::to_owned);
-            container.set_default(BOOTSTRAP_SERVERS, LOCAL_CONTROLLER);
-        }
+        container.is_standalone_by_default = is_standalone;
+        container.format.standalone = is_standalone;
+        container.format.initial_controllers = initial_controllers.map(str::to_owned);
+        container.set_default(BOOTSTRAP_SERVERS, LOCAL_CONTROLLER);
+    }
 
-        // A combined node that is the only voter is taken for the only broker, which could not
-        // create internal topics with Kafka's default of three replicas.
-        let voters = static_voters.or(initial_controllers.map(count));
-        if is_combined && (container.format.standalone || voters == Some(1)) {
-            container.default_to_one_replica();
-        }
+    /// Returns whether the node is a broker and the only voter. It is then assumed to be the only
+    /// broker too.
+    fn is_single_node(&self, container: &Container) -> bool {
+        // There are only two roles, so a list names both.
+        let roles = container.get("process.roles").unwrap_or_default();
+        let has_both_roles = roles.contains(',');
+
+        let voters = container
+            .get("controller.quorum.voters")
+            .or(self.get("INITIAL_CONTROLLERS"));
+        let lists_one_voter = voters.is_some_and(|voters| !voters.contains(','));
+
+        has_both_roles && (container.format.standalone || lists_one_voter)
     }
 
     /// Adds the TLS settings for the stores in [`CERTIFICATE_DIRS`].
@@ -193,20 +194,22 @@ impl Variables {
         container.set_default("ssl.truststore.type", &kind.to_uppercase());
         container.set_default("ssl.truststore.location", &trust_store.to_string_lossy());
 
-        // A PEM key store consists of two files, whose contents become settings. Only its private
-        // key can have a password.
-        let password_protected: &[&str] = if kind == "pem" {
+        let is_pem = kind == "pem";
+        if is_pem {
+            // A PEM key store consists of two files, whose contents become settings.
             container.set_default("ssl.keystore.certificate.chain", &read(&key_store)?);
             let key_file = certificate_file("kafka.keystore.key")?;
             container.set_default("ssl.keystore.key", &read(&key_file)?);
-            &["key"]
         } else {
             container.set_default("ssl.keystore.location", &key_store.to_string_lossy());
-            &["key", "keystore", "truststore"]
-        };
+        }
+
         if let Some(password) = self.get("CERTIFICATE_PASSWORD") {
-            for name in password_protected {
-                container.set_default(&format!("ssl.{name}.password"), password);
+            container.set_default("ssl.key.password", password);
+            // With PEM, only the private key can have a password.
+            if !is_pem {
+                container.set_default("ssl.keystore.password", password);
+                container.set_default("ssl.truststore.password", password);
             }
         }
 
@@ -225,42 +228,63 @@ impl Variables {
         container.set_default(&mechanisms_key, &mechanisms);
 
         for mechanism in split(Some(&mechanisms)) {
-            let jaas_key = jaas_key(listener, mechanism);
-            let module = if mechanism == "PLAIN" {
-                let has_users = !accounts.users.is_empty()
-                    || self.has_jaas_file
-                    || container.get(&jaas_key).is_some();
-                ensure!(
-                    has_users,
-                    "listener {} has no users. Set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS, \
-                     or for a listener between nodes KAFKA_INTER_BROKER_PASSWORD or \
-                     KAFKA_CONTROLLER_PASSWORD",
-                    listener.to_uppercase()
-                );
-                login_module(
-                    "plain.PlainLoginModule",
-                    accounts.node_user,
-                    &accounts.users,
-                )
+            // The variables hold only passwords, which other mechanisms do not use.
+            if mechanism == "PLAIN" {
+                self.add_plain_login(container, listener, &accounts)?;
             } else if mechanism.starts_with("SCRAM") {
-                let credentials = accounts.scram_credentials(mechanism)?;
-                container.format.add_scram.extend(credentials);
-                // SCRAM users are stored in the metadata, so the login module lists none.
-                login_module(
-                    "scram.ScramLoginModule",
-                    accounts.node_user,
-                    &BTreeMap::new(),
-                )
-            } else {
-                // The variables hold only passwords, which other mechanisms do not use.
-                continue;
-            };
-
-            if !self.has_jaas_file {
-                container.set_default(&jaas_key, &module);
+                self.add_scram_login(container, listener, mechanism, &accounts)?;
             }
         }
 
+        Ok(())
+    }
+
+    /// Adds the login module for PLAIN, which lists the users. Fails if the listener has none.
+    fn add_plain_login(
+        &self,
+        container: &mut Container,
+        listener: &str,
+        accounts: &Accounts<'_>,
+    ) -> Result<()> {
+        if self.has_jaas_file {
+            return Ok(());
+        }
+
+        let key = jaas_key(listener, "PLAIN");
+        let has_users = !accounts.users.is_empty() || container.get(&key).is_some();
+        ensure!(
+            has_users,
+            "listener {} has no users. Set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS, or for a \
+             listener between nodes KAFKA_INTER_BROKER_PASSWORD or KAFKA_CONTROLLER_PASSWORD",
+            listener.to_uppercase()
+        );
+
+        let module = login_module(
+            "plain.PlainLoginModule",
+            accounts.node_user,
+            &accounts.users,
+        );
+        container.set_default(&key, &module);
+        Ok(())
+    }
+
+    /// Adds the credentials and the login module for a SCRAM mechanism. Formatting stores the
+    /// credentials in the metadata, so the login module lists no users.
+    fn add_scram_login(
+        &self,
+        container: &mut Container,
+        listener: &str,
+        mechanism: &str,
+        accounts: &Accounts<'_>,
+    ) -> Result<()> {
+        let credentials = accounts.scram_credentials(mechanism)?;
+        container.format.add_scram.extend(credentials);
+
+        if !self.has_jaas_file {
+            let no_users = BTreeMap::new();
+            let module = login_module("scram.ScramLoginModule", accounts.node_user, &no_users);
+            container.set_default(&jaas_key(listener, mechanism), &module);
+        }
         Ok(())
     }
 
@@ -332,6 +356,17 @@ impl Accounts<'_> {
             .iter()
             .map(|(name, password)| format!("{mechanism}=[name={name},password={password}]"));
         Ok(credentials.collect())
+    }
+}
+
+/// Translates `KAFKA_TLS_<LISTENER>_CLIENT_AUTH`.
+///
+/// The name of this variable varies, so it is not in [`NAMES`]. Like any other `KAFKA_*` variable,
+/// it has become a setting, `tls.<listener>.client.auth`, which is replaced with Kafka's key here.
+fn translate_client_auth(container: &mut Container, listener: &str) {
+    let variable_key = format!("tls.{}.client.auth", listener.replace('_', "."));
+    if let Some(mode) = container.take(&variable_key) {
+        container.set_default(&format!("listener.name.{listener}.ssl.client.auth"), &mode);
     }
 }
 

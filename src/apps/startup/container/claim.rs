@@ -112,10 +112,11 @@ impl Claim {
             is_failing: false,
         };
 
-        if let Some(conflict) = client.acquire().await? {
+        if let Verdict::Refused(conflict) = client.acquire().await? {
             // Remember a refusal in favor of another Ottla broker, so that this volume stays
             // refused even if ZooKeeper loses its data.
-            if !client.is_granted && matches!(conflict, Conflict::Owner(_) | Conflict::Running) {
+            let is_other_ottla_broker = matches!(conflict, Conflict::Owner(_) | Conflict::Running);
+            if is_other_ottla_broker && !client.is_granted {
                 create_marker(config, REFUSED_FILE)?;
             }
             return Err(conflict.to_error());
@@ -248,6 +249,13 @@ fn broker_name(config: &BrokerConfig) -> String {
     format!("the broker at {}", Vec::from_iter(addresses).join(","))
 }
 
+/// The result of a check that has reached ZooKeeper.
+enum Verdict {
+    /// This process has the claim.
+    Granted,
+    Refused(Conflict),
+}
+
 /// Reason why this node is not the only user of the ZooKeeper.
 enum Conflict {
     KafkaBroker,
@@ -288,42 +296,45 @@ struct ClaimClient {
     name: String,
     /// The content of [`RUNNING`].
     process_id: String,
-    /// Whether an earlier start with this volume acquired the claim. The name of the broker may
-    /// have changed since.
+    /// Whether this volume has ever acquired the claim, as [`GRANTED_FILE`] records. The name of
+    /// the broker may have changed since.
     is_granted: bool,
     /// Whether the last check has failed, so that only changes are logged.
     is_failing: bool,
 }
 
 impl ClaimClient {
-    /// Repeats the check until it has a definite result. Returns `None` if this node has the claim.
-    async fn acquire(&mut self) -> Result<Option<Conflict>> {
+    /// Repeats the check until it has a definite result. Two results are not definite at first:
+    ///
+    /// - ZooKeeper is unavailable. The check is repeated for up to [`CONNECT_WAIT_MAX`].
+    /// - Another process has [`RUNNING`]. It may be a killed predecessor of this one, so the check
+    ///   is repeated until the session of such a process would have expired.
+    async fn acquire(&mut self) -> Result<Verdict> {
         let start = Instant::now();
-        let mut expiry = None;
+        let mut session_deadline: Option<Instant> = None;
 
         loop {
             match self.check().await {
-                // The other process may be a killed predecessor of this one, whose ephemeral znode
-                // remains until its session expires.
-                Ok(Some(Conflict::Running)) => match expiry {
-                    None => {
-                        info!("waiting for the ZooKeeper session of another process to expire");
-                        expiry = Some(Instant::now() + self.session_expiry_max());
+                Ok(Verdict::Refused(Conflict::Running)) => {
+                    if session_deadline.is_some_and(|deadline| Instant::now() > deadline) {
+                        return Ok(Verdict::Refused(Conflict::Running));
                     }
-                    Some(expiry) if Instant::now() > expiry => return Ok(Some(Conflict::Running)),
-                    Some(_) => {}
-                },
-
-                Ok(conflict) => return Ok(conflict),
-                Err(error) if start.elapsed() > CONNECT_WAIT_MAX => {
-                    return Err(refusal(format!(
-                        "it cannot check ZooKeeper for other brokers ({error})"
-                    )));
+                    if session_deadline.is_none() {
+                        info!("waiting for the ZooKeeper session of another process to expire");
+                        session_deadline = Some(Instant::now() + self.session_expiry_max());
+                    }
                 }
-
-                // ZooKeeper may be restarting, which extends all sessions. The wait for the other
-                // session must then start again.
-                Err(_) => expiry = None,
+                Ok(verdict) => return Ok(verdict),
+                Err(error) => {
+                    if start.elapsed() > CONNECT_WAIT_MAX {
+                        return Err(refusal(format!(
+                            "it cannot check ZooKeeper for other brokers ({error})"
+                        )));
+                    }
+                    // ZooKeeper may be restarting, which extends all sessions. The wait for the
+                    // other session must then start again.
+                    session_deadline = None;
+                }
             }
 
             sleep(CHECK_INTERVAL).await;
@@ -350,7 +361,7 @@ impl ClaimClient {
                 break;
             }
 
-            if let Ok(Some(conflict)) = self.check().await {
+            if let Ok(Verdict::Refused(conflict)) = self.check().await {
                 let _ = sender.send(conflict);
                 return;
             }
@@ -363,7 +374,7 @@ impl ClaimClient {
 
     /// Looks for other brokers, and creates the missing znodes. After a failure, the next call
     /// tries the next server.
-    async fn check(&mut self) -> Result<Option<Conflict>> {
+    async fn check(&mut self) -> Result<Verdict> {
         let result = timeout(CHECK_TIMEOUT, self.try_check()).await;
         let result = result.unwrap_or_else(|_| Err(anyhow!("the request timed out")));
 
@@ -381,8 +392,8 @@ impl ClaimClient {
         result
     }
 
-    /// Runs one check, without a time limit. Returns `None` if this process has the claim.
-    async fn try_check(&mut self) -> Result<Option<Conflict>> {
+    /// Runs one check, without a time limit.
+    async fn try_check(&mut self) -> Result<Verdict> {
         let server = self.servers.first().context("zookeeper.connect is empty")?;
         let session = match self.session.take() {
             Some(session) => session,
@@ -399,7 +410,7 @@ impl ClaimClient {
         let znodes = session.data(&paths).await?;
         for (znode, (_, conflict)) in znodes.into_iter().zip(KAFKA_ZNODES) {
             if znode.is_some_and(|znode| znode.has_children) {
-                return Ok(Some(conflict));
+                return Ok(Verdict::Refused(conflict));
             }
         }
 
@@ -413,7 +424,7 @@ impl ClaimClient {
             .context(DELETED)?;
         if owner != name && !self.is_granted {
             let owner = String::from_utf8_lossy(&owner).into_owned();
-            return Ok(Some(Conflict::Owner(owner)));
+            return Ok(Verdict::Refused(Conflict::Owner(owner)));
         }
 
         // Only one process may run at a time, even if several brokers pass the check above.
@@ -422,6 +433,10 @@ impl ClaimClient {
             .read_or_create(RUNNING, process_id, CreateMode::Ephemeral)
             .await?
             .context(DELETED)?;
-        Ok((running != process_id).then_some(Conflict::Running))
+        if running != process_id {
+            return Ok(Verdict::Refused(Conflict::Running));
+        }
+
+        Ok(Verdict::Granted)
     }
 }

@@ -7,12 +7,15 @@
 //! define the role, id or quorum of the node, they are applied on top of a single-node default
 //! configuration, which serves clients on the host that publishes the container's port.
 //!
-//! `bitnami` translates the variables of that image, `zookeeper` those of a broker that expects
-//! ZooKeeper, and `claim` ensures that such a broker is the only one.
+//! The variables of the images of Bitnami, Confluent and wurstmeister are supported too. A
+//! [`Container`] is built in these steps:
 //!
-//! Apart from Apache Kafka's own, the images in question are those of Bitnami, Confluent and
-//! wurstmeister. Each entry of `settings.variables` is a tuple of the variable's name, the
-//! configuration key and the value.
+//! 1. The mounted file is located, and the defaults of every container are added.
+//! 2. The variables that are not settings, such as `CLUSTER_ID`, are read.
+//! 3. Each other `KAFKA_*` variable becomes a setting, or is recorded as having no effect.
+//! 4. The module `zookeeper` turns a broker that expects ZooKeeper into a single KRaft node. At
+//!    startup, the module `claim` ensures that such a broker is the only one.
+//! 5. The module `bitnami` adds the settings that Bitnami's image generates.
 
 mod bitnami;
 pub(crate) mod claim;
@@ -37,16 +40,17 @@ const MOUNTED_FILES: [&str; 3] = [
     "/opt/kafka/config/server.properties",
 ];
 
-const PREFIX: &str = "KAFKA_";
+const KAFKA_PREFIX: &str = "KAFKA_";
 const BITNAMI_PREFIX: &str = "KAFKA_CFG_";
 /// In the order of precedence.
-const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID"];
+const CLUSTER_ID_VARIABLES: [&str; 3] =
+    ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID"];
 /// Several settings, one on each line. The Helm chart uses it.
-const PROPERTIES: &str = "OTTLA_PROPERTIES";
-const FORMAT_ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
+const PROPERTIES_VARIABLE: &str = "OTTLA_PROPERTIES";
+const FORMAT_ARGUMENTS_VARIABLE: &str = "STORAGE_FORMAT_ARGS";
 
 /// Variables that are not settings, and that other code reads or reports.
-const NO_SETTINGS: &[&str] = &[
+const VARIABLES_READ_ELSEWHERE: &[&str] = &[
     "KAFKA_HOME",
     "KAFKA_JMX_HOSTNAME",
     "KAFKA_JMX_OPTS",
@@ -55,7 +59,7 @@ const NO_SETTINGS: &[&str] = &[
 ];
 
 /// Prefixes of the variables without effect, by reason.
-const IGNORED: [(&str, &[&str]); 4] = [
+const IGNORED_PREFIXES: [(&str, &[&str]); 4] = [
     (
         "Ottla has no JVM",
         &[
@@ -100,19 +104,19 @@ const IGNORED: [(&str, &[&str]); 4] = [
 ];
 
 /// Data directories of other Kafka images, in search order.
-const DATA: &[&str] = &[
+const OTHER_DATA_DIRS: &[&str] = &[
     "/var/lib/kafka/data",
     "/tmp/kraft-combined-logs",
     "/tmp/kafka-logs",
     "/bitnami/kafka/data",
 ];
 /// Mount point of the volume of Bitnami's image.
-const BITNAMI: &str = "/bitnami";
+const BITNAMI_ROOT: &str = "/bitnami";
 /// Data directory of Ottla's image.
-const OWN_DATA: &str = "/data";
+const OWN_DATA_DIR: &str = "/data";
 
 /// Defaults for a container whose settings do not define its role, id or quorum.
-const SINGLE_NODE: [(&str, &str); 3] = [
+const SINGLE_NODE_DEFAULTS: [(&str, &str); 3] = [
     ("listeners", "PLAINTEXT://:9092"),
     ("advertised.listeners", "PLAINTEXT://localhost:9092"),
     ("ottla.console.listeners", ":9644"),
@@ -125,6 +129,8 @@ const SINGLE_NODE: [(&str, &str); 3] = [
 pub struct Container {
     /// The mounted `server.properties`.
     pub file: Option<PathBuf>,
+    /// Each entry of `settings.variables` consists of the name of a variable, its configuration key
+    /// and its value. If several entries have the same key, the last one applies.
     pub settings: ContainerSettings,
     pub cluster_id: Option<String>,
 
@@ -147,9 +153,11 @@ pub struct Container {
 }
 
 impl Container {
-    /// Returns whether the process runs in Ottla's image. The image sets a variable instead of
-    /// passing `--container`, because arguments of `docker run` replace the default arguments. Clap
-    /// does not read it, because it would report a conflict with a configuration file.
+    /// Returns whether the process runs in Ottla's image.
+    ///
+    /// The image sets a variable instead of passing `--container`, because the arguments of
+    /// `docker run` replace the default arguments. The variable is not bound to `--container`,
+    /// because clap would then reject a configuration file as a conflicting argument.
     pub fn is_image() -> bool {
         std::env::var_os("OTTLA_CONTAINER").is_some_and(|value| value == "true")
     }
@@ -160,18 +168,7 @@ impl Container {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
 
-        // If `/bitnami` exists, the data directory defaults to a path below it. But mounting only
-        // certificates there also creates the directory, in the file system of the container, where
-        // the data would not persist. So it counts as existing only if it is on another device than
-        // `/`.
-        let device = |path: &str| std::fs::metadata(path).ok().map(|metadata| metadata.dev());
-        let has_volume = [BITNAMI, "/bitnami/kafka"]
-            .into_iter()
-            .filter_map(device)
-            .any(|bitnami_device| Some(bitnami_device) != device("/"));
-        let exists = |path: &Path| path.exists() && (path != Path::new(BITNAMI) || has_volume);
-
-        Self::of(variables, &exists)
+        Self::of(variables, &is_present)
     }
 
     /// Translates a `server.properties` that a start script has passed as an argument, and reads no
@@ -188,8 +185,9 @@ impl Container {
         container.zookeeper.is_some().then_some(container)
     }
 
-    /// Translates these environment variables. `exists` returns whether a path exists. An invalid
-    /// variable is stored as a problem, which is reported when the configuration is loaded.
+    /// Translates these environment variables. `exists` returns whether a file or volume is present
+    /// at a path. An invalid variable is stored as a problem, which is reported when the
+    /// configuration is loaded.
     pub fn of(
         variables: impl Iterator<Item = (String, String)>,
         exists: &dyn Fn(&Path) -> bool,
@@ -206,11 +204,11 @@ impl Container {
         let mut variables: BTreeMap<_, _> = variables.collect();
         remove_service_links(&mut variables);
 
-        container.set_default("log.dirs", data_dir(exists));
+        container.set_default("log.dirs", default_data_dir(exists));
         // A container formats any empty volume, even one that replaces a voter's lost volume.
         // This setting prevents such voters from electing a leader with an empty metadata log.
         container.set_default("ottla.first.election.requires.all.voters", "true");
-        container.settings.single_node_defaults = SINGLE_NODE
+        container.settings.single_node_defaults = SINGLE_NODE_DEFAULTS
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .to_vec();
 
@@ -246,14 +244,14 @@ impl Container {
         }
 
         // Variables with a special meaning are removed, so that they are not taken for settings.
-        let ids = CLUSTER_IDS.map(|name| variables.remove(name));
+        let ids = CLUSTER_ID_VARIABLES.map(|name| variables.remove(name));
         self.cluster_id = ids.into_iter().flatten().find(|id| !id.is_empty());
 
-        if let Some(arguments) = variables.get(FORMAT_ARGUMENTS) {
+        if let Some(arguments) = variables.get(FORMAT_ARGUMENTS_VARIABLE) {
             self.format = parse_format_arguments(arguments)?;
         }
 
-        let lines = variables.remove(PROPERTIES).unwrap_or_default();
+        let lines = variables.remove(PROPERTIES_VARIABLE).unwrap_or_default();
         self.add_properties(&lines)?;
 
         let bitnami = bitnami::Variables::take(&mut variables)?;
@@ -277,11 +275,12 @@ impl Container {
         Ok(())
     }
 
-    /// Adds the settings in the value of [`PROPERTIES`].
+    /// Adds the settings in the value of [`PROPERTIES_VARIABLE`].
     fn add_properties(&mut self, lines: &str) -> Result<()> {
         for line in lines.lines().filter(|line| !line.trim().is_empty()) {
-            let (key, value) = ottla_offline::config::parse_override(line).context(PROPERTIES)?;
-            self.set(&key, &value, PROPERTIES);
+            let (key, value) =
+                ottla_offline::config::parse_override(line).context(PROPERTIES_VARIABLE)?;
+            self.set(&key, &value, PROPERTIES_VARIABLE);
         }
         Ok(())
     }
@@ -297,7 +296,7 @@ impl Container {
         if let Some(reason) = reason_to_ignore(&name) {
             return self.ignore(reason, name);
         }
-        let Some(key) = setting(&name) else {
+        let Some(key) = config_key(&name) else {
             return;
         };
 
@@ -317,9 +316,11 @@ impl Container {
 
     /// Returns the value of a setting from the variables or the file, unless it is empty.
     fn get(&self, key: &str) -> Option<&str> {
-        let variables = &self.settings.variables;
-        let value = match variables.iter().rfind(|(_, other, _)| other == key) {
-            Some((.., value)) => value,
+        let value = match self.effective_variable(key) {
+            Some(index) => {
+                let (_name, _key, value) = &self.settings.variables[index];
+                value
+            }
             None => self.file_values.get(key)?,
         };
 
@@ -327,20 +328,32 @@ impl Container {
         (!value.is_empty()).then_some(value)
     }
 
+    /// Returns the index in `settings.variables` of the entry that determines the value of `key`.
+    fn effective_variable(&self, key: &str) -> Option<usize> {
+        self.settings
+            .variables
+            .iter()
+            .rposition(|(_name, variable_key, _value)| variable_key == key)
+    }
+
     /// Like [`Self::get`], and removes the variables of the setting.
     fn take(&mut self, key: &str) -> Option<String> {
         let value = self.get(key).map(str::to_owned);
-        self.settings.variables.retain(|(_, other, _)| other != key);
+        self.settings
+            .variables
+            .retain(|(_name, variable_key, _value)| variable_key != key);
         value
     }
 
     /// Sets `key` as if a variable had this value. Error messages about the setting name the
     /// variable that already set the key, or `origin` if there is none.
     fn set(&mut self, key: &str, value: &str, origin: &str) {
-        let variables = &mut self.settings.variables;
-        match variables.iter_mut().rfind(|(_, other, _)| other == key) {
-            Some((.., old)) => value.clone_into(old),
-            None => variables.push((origin.to_owned(), key.to_owned(), value.to_owned())),
+        if let Some(index) = self.effective_variable(key) {
+            let (_name, _key, variable_value) = &mut self.settings.variables[index];
+            *variable_value = value.to_owned();
+        } else {
+            let variable = (origin.to_owned(), key.to_owned(), value.to_owned());
+            self.settings.variables.push(variable);
         }
     }
 
@@ -376,7 +389,7 @@ enum Precedence {
 
 impl Precedence {
     fn of(variable: &str) -> Self {
-        if variable == PROPERTIES {
+        if variable == PROPERTIES_VARIABLE {
             Self::Properties
         } else if variable.starts_with(BITNAMI_PREFIX) {
             Self::Bitnami
@@ -386,24 +399,49 @@ impl Precedence {
     }
 }
 
-/// Returns the default of `log.dirs`: the first known data directory that is formatted, or else the
-/// first one of another image that exists, or else that of Ottla's image.
-fn data_dir(exists: &dyn Fn(&Path) -> bool) -> &'static str {
-    for dir in DATA.iter().chain([&OWN_DATA]) {
+/// Returns the default of `log.dirs`, so that a volume for another image is used where it is
+/// mounted.
+fn default_data_dir(exists: &dyn Fn(&Path) -> bool) -> &'static str {
+    // A formatted directory has the data of an earlier run.
+    for dir in OTHER_DATA_DIRS.iter().chain([&OWN_DATA_DIR]) {
         if exists(&Path::new(dir).join("meta.properties")) {
             return dir;
         }
     }
 
-    for dir in DATA {
-        // In a new volume, the data directory of Bitnami's image does not exist yet, so its parent
-        // directory is sufficient.
-        if exists(Path::new(dir)) || (dir.starts_with(BITNAMI) && exists(Path::new(BITNAMI))) {
+    // Otherwise the node is new, and uses the first volume that is present.
+    for dir in OTHER_DATA_DIRS {
+        if exists(Path::new(dir)) {
+            return dir;
+        }
+        // A new volume of Bitnami's image does not contain the data directory yet.
+        if dir.starts_with(BITNAMI_ROOT) && exists(Path::new(BITNAMI_ROOT)) {
             return dir;
         }
     }
 
-    OWN_DATA
+    OWN_DATA_DIR
+}
+
+/// Returns whether a configuration file or a data volume is present at `path` in this container.
+fn is_present(path: &Path) -> bool {
+    // Mounting only certificates below `/bitnami` also creates that directory, but in the file
+    // system of the container. It must not be selected for data, which would not persist there.
+    if path == Path::new(BITNAMI_ROOT) {
+        return path.exists() && has_bitnami_volume();
+    }
+    path.exists()
+}
+
+/// Returns whether one of the mount points of Bitnami's image is on another device than `/`.
+fn has_bitnami_volume() -> bool {
+    let device_of = |path: &str| std::fs::metadata(path).ok().map(|metadata| metadata.dev());
+    let root_device = device_of("/");
+
+    [BITNAMI_ROOT, "/bitnami/kafka"]
+        .into_iter()
+        .filter_map(device_of)
+        .any(|device| Some(device) != root_device)
 }
 
 /// Returns no entries for an unreadable or invalid file, which is reported when the configuration
@@ -419,22 +457,22 @@ fn read_properties(file: &Path) -> BTreeMap<String, String> {
 
 fn parse_format_arguments(arguments: &str) -> Result<FormatArguments> {
     // Clap takes the first word for the name of the program.
-    let words = [FORMAT_ARGUMENTS]
+    let words = [FORMAT_ARGUMENTS_VARIABLE]
         .into_iter()
         .chain(arguments.split_whitespace());
 
     // Clap's full message quotes the argument, which may contain a password.
     FormatArguments::try_parse_from(words).map_err(|error| {
         anyhow!(
-            "{FORMAT_ARGUMENTS}: {}; see `ottla format --help`",
+            "{FORMAT_ARGUMENTS_VARIABLE}: {}; see `ottla format --help`",
             error.kind()
         )
     })
 }
 
-/// Returns the reason from [`IGNORED`] why a variable has no effect.
+/// Returns the reason from [`IGNORED_PREFIXES`] why a variable has no effect.
 fn reason_to_ignore(variable: &str) -> Option<&'static str> {
-    for (reason, prefixes) in IGNORED {
+    for (reason, prefixes) in IGNORED_PREFIXES {
         if prefixes.iter().any(|prefix| variable.starts_with(prefix)) {
             return Some(reason);
         }
@@ -462,14 +500,14 @@ fn is_service_link(variable: &str, services: &[String]) -> bool {
         .any(|rest| rest == "_PORT" || rest.starts_with("_PORT_") || rest.starts_with("_SERVICE_"))
 }
 
-/// Returns the configuration key for a variable.
-fn setting(variable: &str) -> Option<String> {
-    if NO_SETTINGS.contains(&variable) {
+/// Returns the configuration key for a variable, or `None` if the variable is not a setting.
+fn config_key(variable: &str) -> Option<String> {
+    if VARIABLES_READ_ELSEWHERE.contains(&variable) {
         return None;
     }
     let name = variable
         .strip_prefix(BITNAMI_PREFIX)
-        .or_else(|| variable.strip_prefix(PREFIX))?;
+        .or_else(|| variable.strip_prefix(KAFKA_PREFIX))?;
 
     // One underscore stands for a dot, two for an underscore, and three for a dash.
     let dotted = name.to_lowercase().replace('_', ".");
@@ -478,7 +516,8 @@ fn setting(variable: &str) -> Option<String> {
         return Some(key);
     }
 
-    // Bitnami's image needs no second underscore in these listener names.
+    // Bitnami's image accepts the listener names `SASL_SSL` and `SASL_PLAINTEXT` with a single
+    // underscore, which has become a dot above.
     let key = key
         .replace(".sasl.ssl.", ".sasl_ssl.")
         .replace(".sasl.plaintext.", ".sasl_plaintext.");
@@ -517,10 +556,12 @@ mod tests {
         assert_eq!(keys, ["node.id"]);
     }
 
-    pub(super) fn container(variables: &[(&str, &str)], there: &[&str]) -> Container {
+    pub(super) fn container(variables: &[(&str, &str)], existing_paths: &[&str]) -> Container {
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         Container::of(variables.iter().map(own), &|path| {
-            there.iter().any(|there| Path::new(there) == path)
+            existing_paths
+                .iter()
+                .any(|existing| Path::new(existing) == path)
         })
     }
 
@@ -555,7 +596,7 @@ mod tests {
             ("KAFKA_OPTS", None),
             ("PATH", None),
         ] {
-            assert_eq!(setting(variable).as_deref(), key, "{variable}");
+            assert_eq!(config_key(variable).as_deref(), key, "{variable}");
         }
     }
 
@@ -572,13 +613,13 @@ mod tests {
 
     #[test]
     fn one_variable_can_have_several_settings() {
-        let several = (PROPERTIES, "num.partitions=2\n\nbroker.rack=a=b\n");
+        let several = (PROPERTIES_VARIABLE, "num.partitions=2\n\nbroker.rack=a=b\n");
         let config = load(&container(&[several, ("KAFKA_NUM_PARTITIONS", "3")], &[]));
         assert_eq!(config.raw_value("num.partitions"), Some("2"));
         assert_eq!(config.raw_value("broker.rack"), Some("a=b"));
 
         assert!(
-            container(&[(PROPERTIES, "no value")], &[])
+            container(&[(PROPERTIES_VARIABLE, "no value")], &[])
                 .problem
                 .is_some()
         );
@@ -650,7 +691,7 @@ mod tests {
     #[test]
     fn errors_do_not_quote_format_arguments() {
         let arguments = (
-            FORMAT_ARGUMENTS,
+            FORMAT_ARGUMENTS_VARIABLE,
             "-S SCRAM-SHA-256=[name=a, password=secret]",
         );
         assert!(

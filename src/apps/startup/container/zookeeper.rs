@@ -22,6 +22,7 @@ pub(super) const GENERATED_ID: i32 = 1001;
 pub(super) fn translate(container: &mut Container) -> Result<()> {
     // These variables of older images also apply to a container without ZooKeeper.
     container.topics = take_topics(container);
+    replace_advertised_host_and_port(container);
     replace_host_and_port(container);
     if container.get("zookeeper.connect").is_none() {
         return Ok(());
@@ -72,7 +73,8 @@ fn add_controller(container: &mut Container) {
 
     let id = replace_broker_id(container);
 
-    // Append the controller listener to both lists. Port 0 lets the system choose a free port.
+    // The controller needs a listener, and an entry for it in the protocol map. Port 0 lets the
+    // system choose a free port.
     let default_listeners =
         listeners_for_advertised(container).unwrap_or("PLAINTEXT://:9092".to_owned());
     let listeners = append_to_list(
@@ -130,45 +132,60 @@ fn listeners_for_advertised(container: &Container) -> Option<String> {
     Some(listeners.join(","))
 }
 
-/// Translates the host and port settings that Apache Kafka 3.0 removed. They apply only if the
-/// listeners are not set.
+/// Translates `advertised.host.name` and `advertised.port`, which Apache Kafka 3.0 removed, unless
+/// `advertised.listeners` is set. If only one of them is set, the other defaults to `host.name` or
+/// `port`, so this must run before [`replace_host_and_port`] removes those.
+fn replace_advertised_host_and_port(container: &mut Container) {
+    if container.get("advertised.listeners").is_some() {
+        return;
+    }
+
+    let host = container.take("advertised.host.name");
+    let port = container.take("advertised.port");
+    if host.is_none() && port.is_none() {
+        return;
+    }
+
+    let listener = plaintext_listener(
+        host.as_deref().or(container.get("host.name")),
+        port.as_deref().or(configured_port(container)),
+    );
+    container.set(
+        "advertised.listeners",
+        &listener,
+        "KAFKA_ADVERTISED_HOST_NAME",
+    );
+}
+
+/// Translates `host.name` and `port`, which Apache Kafka 3.0 removed, unless `listeners` is set.
 fn replace_host_and_port(container: &mut Container) {
-    let listener = |host: Option<String>, port: Option<String>| {
-        format!(
-            "PLAINTEXT://{}:{}",
-            host.unwrap_or_default(),
-            port.as_deref().unwrap_or("9092")
-        )
-    };
-
-    let host = container.get("host.name").map(str::to_owned);
-    // A link to a container named `kafka` sets KAFKA_PORT to a URL.
-    let port = container
-        .get("port")
-        .filter(|port| !port.contains("://"))
-        .map(str::to_owned);
-
-    if container.get("advertised.listeners").is_none() {
-        let advertised_host = container.take("advertised.host.name");
-        let advertised_port = container.take("advertised.port");
-        if advertised_host.is_some() || advertised_port.is_some() {
-            let advertised = listener(
-                advertised_host.or(host.clone()),
-                advertised_port.or(port.clone()),
-            );
-            container.set(
-                "advertised.listeners",
-                &advertised,
-                "KAFKA_ADVERTISED_HOST_NAME",
-            );
-        }
+    if container.get("listeners").is_some() {
+        return;
     }
 
-    if container.get("listeners").is_none() && (host.is_some() || port.is_some()) {
-        container.take("host.name");
-        container.take("port");
-        container.set("listeners", &listener(host, port), "KAFKA_PORT");
+    let host = container.get("host.name");
+    let port = configured_port(container);
+    if host.is_none() && port.is_none() {
+        return;
     }
+    let listener = plaintext_listener(host, port);
+
+    // The listener replaces the variables of both settings.
+    container.take("host.name");
+    container.take("port");
+    container.set("listeners", &listener, "KAFKA_PORT");
+}
+
+/// Returns the setting `port`, unless it is a URL. A link to a container named `kafka` sets
+/// `KAFKA_PORT` to a URL.
+fn configured_port(container: &Container) -> Option<&str> {
+    container.get("port").filter(|port| !port.contains("://"))
+}
+
+fn plaintext_listener(host: Option<&str>, port: Option<&str>) -> String {
+    let host = host.unwrap_or_default();
+    let port = port.unwrap_or("9092");
+    format!("PLAINTEXT://{host}:{port}")
 }
 
 /// Parses `KAFKA_CREATE_TOPICS` of wurstmeister's image. As in that image, an invalid entry does

@@ -82,7 +82,10 @@ fn formatting_resumes_after_each_step() {
                 done.contains(&"b/meta.properties")
             );
             assert!(fs::read(root.path().join(STEPS[10])).expect("a snapshot") != b"torn");
-            assert_eq!(plan_format(&config, file()).expect("formatted"), None);
+            assert_eq!(
+                plan_format(&config, file()).expect("formatted"),
+                FormatPlan::AlreadyFormatted
+            );
         }
     }
 }

@@ -9,6 +9,14 @@
 //!
 //! A directory is *formatted* if it has a `meta.properties`. Nodes keep a copy of that file next to
 //! it, from which an operator can restore it.
+//!
+//! [`plan_format`] distinguishes three cases:
+//!
+//! - All readable directories are formatted. The node starts with them, and treats an unreadable
+//!   directory as a failed disk.
+//! - No directory is formatted. The node formats all of them under the conditions above.
+//! - Only some are formatted. If an earlier start was interrupted while it formatted them, the node
+//!   completes that format. Otherwise it fails, because a disk may not be mounted.
 
 use std::io;
 use std::net::IpAddr;
@@ -55,141 +63,20 @@ impl<'a> ConfigSource<'a> {
     }
 }
 
-/// Returns the cluster id with which startup formats the log directories; `None` if they are
-/// already formatted. Writes nothing.
-///
-/// Formatting requires that `check_may_format` succeeds, and that all directories are empty
-/// or have only the files of an interrupted format (decision 1). If the node has no configuration,
-/// the directories may contain other files, but no logs.
-pub(super) fn plan_format(
-    config: &BrokerConfig,
-    source: ConfigSource<'_>,
-) -> Result<Option<String>> {
-    let directories = config::directories(config);
-
-    // A container that is configured for ZooKeeper may start only as a single new broker. It
-    // *claims* the ZooKeeper to exclude other brokers, and records the result in a marker file.
-    if let Some(container) = source.container()
-        && container.zookeeper.is_some()
-    {
-        claim::check_node(config)?;
-    }
-
-    // A log directory that is a regular file is a mistake in the configuration of a new node. A
-    // formatted node treats it as a failed disk instead, as in Apache Kafka.
-    if !is_formatted(&config.metadata_log_dir)
-        && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
-    {
-        return Err(not_a_directory(config, file).into());
-    }
-    for dir in &directories {
-        check_meta_properties_not_lost(dir)?;
-    }
-
-    match directories.iter().find(|dir| is_formatted(dir)) {
-        Some(formatted) => plan_for_formatted_node(config, source, &directories, formatted),
-        None => plan_for_new_node(config, source, &directories).map(Some),
-    }
-}
-
-/// Like [`plan_format`], if at least the directory `formatted` is formatted. The others must be
-/// formatted too, unless their disks have failed or formatting was interrupted.
-fn plan_for_formatted_node(
-    config: &BrokerConfig,
-    source: ConfigSource<'_>,
-    directories: &[PathBuf],
-    formatted: &Path,
-) -> Result<Option<String>> {
-    // This skips invalid files, which the broker reports with the command that restores them.
-    for dir in directories {
-        check_cluster_id(dir, source)?;
-    }
-
-    // Complete an interrupted format, if this node is allowed to format itself.
-    if check_may_format(config, source).is_ok()
-        && let Some(cluster_id) = interrupted_format(config, formatted)
-    {
-        return Ok(Some(cluster_id));
-    }
-
-    match directories
-        .iter()
-        .find(|dir| !is_formatted(dir) && can_be_used(dir))
-    {
-        Some(missing) => Err(half_formatted(config, formatted, missing, source)),
-        None => Ok(None),
-    }
-}
-
-/// Like [`plan_format`], if no directory is formatted.
-fn plan_for_new_node(
-    config: &BrokerConfig,
-    source: ConfigSource<'_>,
-    directories: &[PathBuf],
-) -> Result<String> {
-    check_may_format(config, source)?;
-
-    let is_unused: fn(&Path) -> bool = if source.is_configured() {
-        has_only_format_files
-    } else {
-        |dir| !has_logs(dir)
-    };
-    if !are_new(directories, is_unused) {
-        return Err(not_empty(directories, source));
-    }
-
-    match configured_cluster_id(source) {
-        Some(id) => Ok(id.to_owned()),
-        None => Ok(uuid_to_string(ottla_base::ids::random_id())),
-    }
-}
-
-fn is_formatted(dir: &Path) -> bool {
-    dir.join("meta.properties").exists()
-}
-
-/// Fails if a directory has logs and the copy of `meta.properties`, but not the file itself.
-fn check_meta_properties_not_lost(dir: &Path) -> Result<()> {
-    let is_lost = !is_formatted(dir) && dir.join(meta_copy::COPY_NAME).exists() && has_logs(dir);
-    if is_lost {
-        let dir = dir.display();
-        bail!(
-            "No `meta.properties` found in {dir}, but the directory contains logs. If the file \
-             was deleted by mistake, restore it: cp {dir}/{} {dir}/meta.properties. Otherwise run \
-             `ottla format`",
-            meta_copy::COPY_NAME
-        );
-    }
-    Ok(())
-}
-
-/// Returns the cluster id of the directory `formatted`, if formatting has stopped before the last
-/// directory and no node has run since.
-fn interrupted_format(config: &BrokerConfig, formatted: &Path) -> Option<String> {
-    // The metadata log directory is formatted last, so the format was complete if it is formatted.
-    if is_formatted(&config.metadata_log_dir) {
-        return None;
-    }
-
-    // The disk of the metadata log may also just be unmounted. A broker that has run has left files
-    // in its data directories, which tells the two cases apart. A dedicated controller may never
-    // write to them, so its unused directories prove nothing.
-    if !config.is_broker || !are_new(&config::directories(config), has_only_format_files) {
-        return None;
-    }
-
-    let owner = Owner::read(formatted).ok()??;
-    let meta = MetaProperties::read(formatted).ok()??;
-    let belongs_to_node = owner.node_id == config.node_id && !owner.is_of_zookeeper;
-    belongs_to_node.then_some(meta.identity.cluster_id)
+/// What startup has to do with the log directories.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum FormatPlan {
+    AlreadyFormatted,
+    Format { cluster_id: String },
 }
 
 /// Formats the log directories of a new node, as [`plan_format`] decides.
 pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<()> {
-    let Some(cluster_id) = plan_format(config, source)? else {
+    let FormatPlan::Format { cluster_id } = plan_format(config, source)? else {
         return Ok(());
     };
 
+    // Formatting creates the missing directories, so find the existing ones first.
     let mut existing = config::directories(config);
     existing.retain(|dir| dir.exists());
 
@@ -217,42 +104,93 @@ pub(super) fn prepare_directories(config: &BrokerConfig, source: ConfigSource<'_
     Ok(())
 }
 
-/// Returns the error for a log directory that is a file, with the setting that names it.
-fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
-    let is_path = |dir: &String| Path::new(dir) == path;
-    let key = if config.get(keys::LOG_DIRS).iter().any(is_path) {
-        keys::LOG_DIRS.name()
-    } else if config.get(keys::LOG_DIR).iter().any(is_path) {
-        keys::LOG_DIR.name()
-    } else if config.get(keys::METADATA_LOG_DIR).iter().any(is_path) {
-        keys::METADATA_LOG_DIR.name()
-    } else {
-        // No setting has the path literally, so name the usual one.
-        keys::LOG_DIRS.name()
-    };
+/// Decides whether startup formats the log directories. Fails if the node can neither use them nor
+/// format them safely (decision 1). Writes nothing.
+pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<FormatPlan> {
+    let directories = config::directories(config);
 
-    let why = format!("{} is a file, not a directory", path.display());
-    config.locate(SettingError::new(key, why))
+    // A container that is configured for ZooKeeper may start only as a single new broker. It
+    // *claims* the ZooKeeper to exclude other brokers, and records the result in a marker file.
+    if let Some(container) = source.container()
+        && container.zookeeper.is_some()
+    {
+        claim::check_node(config)?;
+    }
+
+    // A log directory that is a regular file is a mistake in the configuration of a new node. A
+    // formatted node treats it as a failed disk instead, as in Apache Kafka.
+    if !is_formatted(&config.metadata_log_dir)
+        && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
+    {
+        return Err(not_a_directory_error(config, file).into());
+    }
+    for dir in &directories {
+        check_meta_properties_not_lost(dir)?;
+    }
+
+    match directories.iter().find(|dir| is_formatted(dir)) {
+        Some(formatted_dir) => plan_for_formatted_node(config, source, &directories, formatted_dir),
+        None => plan_for_new_node(config, source, &directories),
+    }
 }
 
-/// Fails if a formatted directory has a different cluster id than the one that the container's
-/// environment specifies.
-fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
-    let Some(expected) = configured_cluster_id(source) else {
-        return Ok(());
-    };
-    let Ok(Some(meta)) = MetaProperties::read(formatted) else {
-        return Ok(());
-    };
+/// Returns the plan for a node of which at least `formatted_dir` is formatted. The others must be
+/// formatted too, unless their disks have failed or formatting was interrupted.
+fn plan_for_formatted_node(
+    config: &BrokerConfig,
+    source: ConfigSource<'_>,
+    directories: &[PathBuf],
+    formatted_dir: &Path,
+) -> Result<FormatPlan> {
+    for dir in directories {
+        check_cluster_id(dir, source)?;
+    }
 
-    let found = meta.identity.cluster_id;
-    ensure!(
-        found == expected,
-        "CLUSTER_ID is {expected}, but {} belongs to cluster {found} (meta.properties). Set \
-         CLUSTER_ID to {found}, or mount the volume of cluster {expected}",
-        formatted.display()
-    );
-    Ok(())
+    // Complete an interrupted format, if this node is allowed to format itself.
+    if check_may_format(config, source).is_ok()
+        && let Some(cluster_id) = cluster_id_of_interrupted_format(config, formatted_dir)
+    {
+        return Ok(FormatPlan::Format { cluster_id });
+    }
+
+    // An unreadable directory is a failed disk. It does not prevent startup, because the other
+    // directories are still served.
+    for dir in directories {
+        if !is_formatted(dir) && is_readable_or_missing(dir) {
+            return Err(partly_formatted_error(config, formatted_dir, dir, source));
+        }
+    }
+    Ok(FormatPlan::AlreadyFormatted)
+}
+
+/// Returns the plan for a node without a formatted directory.
+fn plan_for_new_node(
+    config: &BrokerConfig,
+    source: ConfigSource<'_>,
+    directories: &[PathBuf],
+) -> Result<FormatPlan> {
+    check_may_format(config, source)?;
+
+    if may_include_failed_disk(directories) {
+        return Err(not_empty_error(directories, source));
+    }
+    for dir in directories {
+        // The directories of a node without a configuration may contain unrelated files.
+        let is_unused = if source.is_configured() {
+            has_only_format_files(dir)
+        } else {
+            !has_logs(dir)
+        };
+        if !is_unused {
+            return Err(not_empty_error(directories, source));
+        }
+    }
+
+    let cluster_id = match configured_cluster_id(source) {
+        Some(id) => id.to_owned(),
+        None => uuid_to_string(ottla_base::ids::random_id()),
+    };
+    Ok(FormatPlan::Format { cluster_id })
 }
 
 /// Fails if the node must not format its directories itself, because it may belong to an existing
@@ -274,49 +212,26 @@ fn check_may_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<(
     }
 
     let Some(container) = source.container() else {
-        return Err(may_belong_to_cluster(&format_advice(config, source)));
+        return Err(existing_cluster_error(&format_advice(config, source)));
     };
 
     // The images of Apache Kafka, Confluent and Bitnami format a container automatically, and
     // Compose files rely on that. But the settings must say whether a controller starts a quorum or
     // joins one.
     if config.is_controller && config.voters.is_empty() && !container.format.has_quorum_option() {
-        return Err(may_belong_to_cluster(QUORUM_ADVICE));
+        return Err(existing_cluster_error(QUORUM_ADVICE));
     }
 
     // All nodes need the same cluster id, so only a sole voter may generate it.
     let is_only_voter =
         config.is_controller && (config.voters.len() == 1 || container.format.standalone);
     if !is_only_voter && container.cluster_id.is_none() {
-        return Err(may_belong_to_cluster(
+        return Err(existing_cluster_error(
             "Set the variable CLUSTER_ID, the same on each node",
         ));
     }
 
     Ok(())
-}
-
-/// Returns the error for a new node that must not format itself.
-fn may_belong_to_cluster(advice: &str) -> anyhow::Error {
-    anyhow!(
-        "No `meta.properties` found in the log dirs, and this node may belong to an existing \
-         cluster: is a disk not mounted? {advice}"
-    )
-}
-
-/// Explains how to format the directories of a node that may belong to an existing cluster.
-fn format_advice(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
-    let command = format_command(source, "--cluster-id ID");
-    let voters = if config.is_controller && config.voters.is_empty() {
-        ". Add --no-initial-controllers to join a cluster, or --standalone to create one"
-    } else {
-        ""
-    };
-
-    format!(
-        "To format a new disk: {command}, with the id that kafka-cluster.sh cluster-id prints or, \
-         for a new cluster, the same id from ottla random-uuid on each node{voters}"
-    )
 }
 
 fn is_loopback(host: &str) -> bool {
@@ -326,23 +241,94 @@ fn is_loopback(host: &str) -> bool {
             .is_ok_and(|address| address.is_loopback())
 }
 
+/// Returns the cluster id of `formatted_dir`, if formatting has stopped before the last directory
+/// and no node has run since.
+fn cluster_id_of_interrupted_format(config: &BrokerConfig, formatted_dir: &Path) -> Option<String> {
+    // The metadata log directory is formatted last, so the format was complete if it is formatted.
+    if is_formatted(&config.metadata_log_dir) {
+        return None;
+    }
+
+    // An unmounted disk of the metadata log looks the same as an interrupted format. Only the data
+    // directories tell the two cases apart, because a broker that has run has left files there. A
+    // dedicated controller may never write to them, so for it the case cannot be decided.
+    if !config.is_broker {
+        return None;
+    }
+    let directories = config::directories(config);
+    if may_include_failed_disk(&directories) {
+        return None;
+    }
+    if !directories.iter().all(|dir| has_only_format_files(dir)) {
+        return None;
+    }
+
+    let Ok(Some(owner)) = Owner::read(formatted_dir) else {
+        return None;
+    };
+    let Ok(Some(meta)) = MetaProperties::read(formatted_dir) else {
+        return None;
+    };
+    let belongs_to_node = owner.node_id == config.node_id && !owner.is_of_zookeeper;
+    belongs_to_node.then_some(meta.identity.cluster_id)
+}
+
+/// Fails if a directory has logs and the copy of `meta.properties`, but not the file itself.
+fn check_meta_properties_not_lost(dir: &Path) -> Result<()> {
+    let is_lost = !is_formatted(dir) && dir.join(meta_copy::COPY_NAME).exists() && has_logs(dir);
+    if is_lost {
+        let dir = dir.display();
+        bail!(
+            "No `meta.properties` found in {dir}, but the directory contains logs. If the file \
+             was deleted by mistake, restore it: cp {dir}/{} {dir}/meta.properties. Otherwise run \
+             `ottla format`",
+            meta_copy::COPY_NAME
+        );
+    }
+    Ok(())
+}
+
+/// Fails if a formatted directory has a different cluster id than the one that the container's
+/// environment specifies.
+fn check_cluster_id(dir: &Path, source: ConfigSource<'_>) -> Result<()> {
+    let Some(expected) = configured_cluster_id(source) else {
+        return Ok(());
+    };
+    // The broker reports an invalid file later, with the command that restores it.
+    let Ok(Some(meta)) = MetaProperties::read(dir) else {
+        return Ok(());
+    };
+
+    let found = meta.identity.cluster_id;
+    ensure!(
+        found == expected,
+        "CLUSTER_ID is {expected}, but {} belongs to cluster {found} (meta.properties). Set \
+         CLUSTER_ID to {found}, or mount the volume of cluster {expected}",
+        dir.display()
+    );
+    Ok(())
+}
+
 /// Returns the cluster id that the variables of the container specify.
 fn configured_cluster_id(source: ConfigSource<'_>) -> Option<&str> {
     source.container()?.cluster_id.as_deref()
 }
 
-/// Returns whether the directories have never been used by a node. `is_unused` judges one of them
-/// by its contents.
-fn are_new(directories: &[PathBuf], is_unused: fn(&Path) -> bool) -> bool {
-    // With several directories, an unreadable one may be a failed disk that holds data. With a
-    // single one, formatting reports the error.
-    let are_readable = directories.len() == 1 || directories.iter().all(|dir| can_be_used(dir));
-    are_readable && directories.iter().all(|dir| is_unused(dir))
+fn is_formatted(dir: &Path) -> bool {
+    dir.join("meta.properties").exists()
 }
 
-/// Like [`is_empty`], but also allows the files that an interrupted format leaves behind.
-fn has_only_format_files(dir: &Path) -> bool {
-    is_empty_except(dir, is_from_formatting)
+fn is_readable_or_missing(dir: &Path) -> bool {
+    match std::fs::read_dir(dir) {
+        Ok(_) => true,
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}
+
+/// Returns whether one of several directories is unreadable, and so may be a failed disk that holds
+/// data. A single unreadable directory does not count, because formatting it reports the error.
+fn may_include_failed_disk(directories: &[PathBuf]) -> bool {
+    directories.len() > 1 && directories.iter().any(|dir| !is_readable_or_missing(dir))
 }
 
 /// Returns whether a subdirectory contains a log segment.
@@ -365,6 +351,11 @@ pub(super) fn is_empty(dir: &Path) -> bool {
     is_empty_except(dir, |_| false)
 }
 
+/// Like [`is_empty`], but also allows the files that an interrupted format leaves behind.
+fn has_only_format_files(dir: &Path) -> bool {
+    is_empty_except(dir, is_from_formatting)
+}
+
 fn is_empty_except(dir: &Path, is_allowed: fn(&Path) -> bool) -> bool {
     const IGNORED: [&str; 3] = ["lost+found", claim::GRANTED_FILE, claim::REFUSED_FILE];
     let is_ignored =
@@ -381,17 +372,49 @@ fn is_empty_except(dir: &Path, is_allowed: fn(&Path) -> bool) -> bool {
     }
 }
 
-/// Returns whether the directory is readable or does not exist yet. An unreadable directory is a
-/// failed disk, which does not prevent startup, because the other directories are still served.
-fn can_be_used(dir: &Path) -> bool {
-    match std::fs::read_dir(dir) {
-        Ok(_) => true,
-        Err(error) => error.kind() == io::ErrorKind::NotFound,
-    }
+/// Returns the error for a log directory that is a file, with the setting that names it.
+fn not_a_directory_error(config: &BrokerConfig, path: &Path) -> SettingError {
+    let is_path = |dir: &String| Path::new(dir) == path;
+    let key = if config.get(keys::LOG_DIRS).iter().any(is_path) {
+        keys::LOG_DIRS.name()
+    } else if config.get(keys::LOG_DIR).iter().any(is_path) {
+        keys::LOG_DIR.name()
+    } else if config.get(keys::METADATA_LOG_DIR).iter().any(is_path) {
+        keys::METADATA_LOG_DIR.name()
+    } else {
+        // No setting has the path literally, so name the usual one.
+        keys::LOG_DIRS.name()
+    };
+
+    let why = format!("{} is a file, not a directory", path.display());
+    config.locate(SettingError::new(key, why))
+}
+
+/// Returns the error for a new node that must not format itself.
+fn existing_cluster_error(advice: &str) -> anyhow::Error {
+    anyhow!(
+        "No `meta.properties` found in the log dirs, and this node may belong to an existing \
+         cluster: is a disk not mounted? {advice}"
+    )
+}
+
+/// Explains how to format the directories of a node that may belong to an existing cluster.
+fn format_advice(config: &BrokerConfig, source: ConfigSource<'_>) -> String {
+    let command = format_command(source, "--cluster-id ID");
+    let voters = if config.is_controller && config.voters.is_empty() {
+        ". Add --no-initial-controllers to join a cluster, or --standalone to create one"
+    } else {
+        ""
+    };
+
+    format!(
+        "To format a new disk: {command}, with the id that kafka-cluster.sh cluster-id prints or, \
+         for a new cluster, the same id from ottla random-uuid on each node{voters}"
+    )
 }
 
 /// Returns the error for directories that are not formatted, but contain files.
-fn not_empty(directories: &[PathBuf], source: ConfigSource<'_>) -> anyhow::Error {
+fn not_empty_error(directories: &[PathBuf], source: ConfigSource<'_>) -> anyhow::Error {
     let dirs: Vec<String> = directories
         .iter()
         .map(|dir| dir.display().to_string())
@@ -407,7 +430,7 @@ fn not_empty(directories: &[PathBuf], source: ConfigSource<'_>) -> anyhow::Error
 
 /// Returns the error for a node with both formatted and unformatted directories. If a disk is not
 /// mounted, formatting its mount point would replicate the data again from other nodes, or lose it.
-fn half_formatted(
+fn partly_formatted_error(
     config: &BrokerConfig,
     formatted: &Path,
     missing: &Path,
@@ -684,7 +707,7 @@ mod tests {
 
         assert_eq!(
             plan_format(&config, source).expect("the same cluster"),
-            None
+            FormatPlan::AlreadyFormatted
         );
 
         let refusal = meta_copy::check(&config, root.path())

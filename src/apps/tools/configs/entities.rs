@@ -69,6 +69,10 @@ const TYPES: [Syntax; 8] = [
 
 /// The selected entities. The name at an index belongs to the type at the same index. There can be
 /// fewer names than types: a type without a name selects all of its entities.
+///
+/// The lists are separate because the command line gives them separately, and their lengths can
+/// differ. `--entity-type users --entity-type clients --entity-name alice` selects all client ids
+/// of the user `alice`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entities {
     pub types: Vec<EntityType>,
@@ -243,11 +247,12 @@ impl Entities {
         Ok(())
     }
 
-    /// Fails unless each type has a name, or selects a default entity that exists.
+    /// Fails unless the options select exactly one entity of each type. That can be the default
+    /// entity only for a type that has one.
     pub fn check_alter(&self) -> Result<(), Stop> {
-        let is_complete = self.names.len() == self.types.len();
-        let is_selectable = self.has_name() || self.can_have_default();
-        if !is_complete || !is_selectable {
+        let has_one_name_per_type = self.names.len() == self.types.len();
+        let selects_unsupported_default = self.has_default() && !self.can_have_default();
+        if !has_one_name_per_type || selects_unsupported_default {
             bail!("Specify which {} to alter", self.plurals());
         }
         Ok(())
@@ -271,10 +276,11 @@ impl Entities {
         self.explicit_names().next().is_some()
     }
 
+    /// Returns whether one of the selected types has a default entity.
     fn can_have_default(&self) -> bool {
-        [User, Client, Broker, Ip]
+        TYPES
             .iter()
-            .any(|kind| self.has_type(*kind))
+            .any(|syntax| self.has_type(syntax.kind) && syntax.defaults_option.is_some())
     }
 
     /// Names the types for a message, such as `users and clients`.

@@ -49,8 +49,14 @@ const STATES: [GroupState; 7] = [
 const WHOLE_TOPIC: i32 = -1;
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let positions = [POSITIONS, RELATIVE_POSITIONS, CURRENT_AND_EXPORT];
-    let tables = [&[SERVER, groups::OPTIONS, OPTIONS], &positions[..]].concat();
+    let tables = [
+        SERVER,
+        groups::OPTIONS,
+        OPTIONS,
+        POSITIONS,
+        RELATIVE_POSITIONS,
+        CURRENT_AND_EXPORT,
+    ];
     let options = Options::parse("Manages consumer groups.", &tables, arguments)?;
     options.exactly_one(&ACTIONS)?;
 
@@ -98,31 +104,36 @@ async fn execute(options: &Options) -> Result<(), Stop> {
         return list(&client, options).await;
     }
 
-    let all = if options.has("all-groups") {
-        consumer_groups(&client).await?
-    } else {
-        Vec::new()
-    };
-    let mut groups: Vec<&str> = options
-        .values("group")
-        .chain(all.iter().map(|group| &*group.id))
-        .collect();
-    groups.sort_unstable();
-    groups.dedup();
+    let ids = selected_group_ids(&client, options).await?;
+    let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
 
     if options.has("describe") {
-        describe::describe(&client, options, &groups).await
+        describe::describe(&client, options, &ids).await
     } else if options.has("delete") {
-        let results = delete(&client, &groups, Deletions::new()).await?;
+        let results = delete(&client, &ids, Deletions::new()).await?;
         print_deleted("consumer", &results);
         Ok(())
     } else if options.has("reset-offsets") {
-        reset(&client, options, &groups).await
+        reset_groups(&client, options, &ids).await
     } else {
         let group = options.required("group")?;
         let topics: Vec<&str> = options.values("topic").collect();
         delete_topic_offsets(&client, options, group, &topics).await
     }
+}
+
+/// Returns the ids that `--group` or `--all-groups` selects, sorted and without duplicates.
+async fn selected_group_ids(client: &Client, options: &Options) -> Result<Vec<String>, Stop> {
+    let mut ids: Vec<String> = options.values("group").map(str::to_owned).collect();
+    if options.has("all-groups") {
+        for group in consumer_groups(client).await? {
+            ids.push(group.id);
+        }
+    }
+
+    ids.sort_unstable();
+    ids.dedup();
+    Ok(ids)
 }
 
 /// Checks a regular expression as the group coordinator does.
@@ -190,42 +201,50 @@ async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
 }
 
 /// Computes and prints the new offsets of each inactive group. With `--execute`, commits them.
-async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<(), Stop> {
+async fn reset_groups(client: &Client, options: &Options, ids: &[&str]) -> Result<(), Stop> {
     let mut plan = Plan::new();
-    for (id, group) in client.describe_groups(groups).await? {
-        match group {
-            Ok(group) if !group.state.is_inactive() => {
+    for (id, description) in client.describe_groups(ids).await? {
+        let offsets = match description {
+            Ok(group) if group.state.is_inactive() => reset_group(client, options, &id).await?,
+            Ok(group) => {
                 reset::print_active(&id, group.state.name());
                 // The empty entry keeps the heading of the table in the output, even if all groups
                 // are active.
-                plan.insert(id, BTreeMap::new());
-                continue;
+                BTreeMap::new()
             }
             // A missing group is not an error, because committing the offsets creates it.
-            Err(error) if error.code != ErrorCode::GroupIdNotFound => {
-                return Err(execution_exception(error));
+            Err(error) if error.code == ErrorCode::GroupIdNotFound => {
+                reset_group(client, options, &id).await?
             }
-            _ => {}
-        }
-
-        let committed = client
-            .group_offsets(&id)
-            .await
-            .map_err(execution_exception)?;
-        let partitions = partitions_to_reset(client, options, &committed).await?;
-        let offsets = reset::new_offsets(client, options, &id, &partitions, &committed).await?;
-
-        if options.has("execute") {
-            client
-                .commit_offsets(&id, &offsets)
-                .await
-                .map_err(|error| reset::alter_failed(error, &offsets))?;
-        }
+            Err(error) => return Err(execution_exception(error)),
+        };
         plan.insert(id, offsets);
     }
 
     reset::print_plan(&plan, options, GroupKind::Consumer);
     Ok(())
+}
+
+/// Returns the new offsets of a group without members. With `--execute`, commits them.
+async fn reset_group(
+    client: &Client,
+    options: &Options,
+    id: &str,
+) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+    let committed = client
+        .group_offsets(id)
+        .await
+        .map_err(execution_exception)?;
+    let partitions = partitions_to_reset(client, options, &committed).await?;
+    let offsets = reset::new_offsets(client, options, id, &partitions, &committed).await?;
+
+    if options.has("execute") {
+        client
+            .commit_offsets(id, &offsets)
+            .await
+            .map_err(|error| reset::alter_failed(error, &offsets))?;
+    }
+    Ok(offsets)
 }
 
 /// Returns the partitions that the options select. With `--from-file`, the list is empty.
@@ -320,9 +339,11 @@ fn print_deletion_table(results: PartitionResults<()>) {
     let mut table = Table::new(&rows);
     table.column("TOPIC", 15, |(partition, _)| &partition.topic);
     table.fixed("PARTITION", 10, |(partition, _)| {
-        match partition.partition {
-            ..=WHOLE_TOPIC => "-".to_owned(),
-            index => index.to_string(),
+        // A negative number, such as `WHOLE_TOPIC`, is not a partition.
+        if partition.partition < 0 {
+            "-".to_owned()
+        } else {
+            partition.partition.to_string()
         }
     });
     table.fixed("STATUS", 15, |(_, result)| match result {

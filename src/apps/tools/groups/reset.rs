@@ -82,7 +82,7 @@ pub async fn new_offsets(
 ) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
     check_partitions(client, partitions).await?;
 
-    let offsets = if let Some(file) = options.value("from-file") {
+    let lookup_result = if let Some(file) = options.value("from-file") {
         let Some(requested) = read_plan(options, file)?.remove(group) else {
             print_error(&format!("No reset plan for group {group} found."));
             return Ok(BTreeMap::new());
@@ -93,7 +93,7 @@ pub async fn new_offsets(
         let position = required_position(options, partitions, committed)?;
         client.group_position(position, partitions, committed).await
     };
-    let offsets = offsets.map_err(execution_exception)?;
+    let offsets = lookup_result.map_err(execution_exception)?;
 
     print_adjustments(&offsets);
     Ok(without_adjustments(offsets))
@@ -291,10 +291,7 @@ async fn check_topics(
 
 /// Reads new offsets from a CSV file without a column for the group.
 pub fn read_offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
-    // All lines are stored under one placeholder group, whose name is not used.
-    let placeholder_group = Some("");
-    let plan = parse_plan(file, &read_csv(file)?, placeholder_group)?;
-    Ok(plan.into_values().next().unwrap_or_default())
+    parse_offsets(file, &read_csv(file)?)
 }
 
 /// Reads new offsets from a CSV file, with or without a column for the group.
@@ -302,17 +299,19 @@ fn read_plan(options: &Options, file: &str) -> Result<Plan, Stop> {
     let lines = read_csv(file)?;
     let groups: Vec<&str> = options.values("group").collect();
 
-    // The group column is optional if `--group` selects a single group.
+    // The group column is optional if `--group` selects a single group. The first line determines
+    // the columns of all lines.
     let lacks_group_column = lines
         .first()
         .is_some_and(|line| line.len() < COLUMNS_WITH_GROUP);
-    match groups[..] {
-        // Only the first line is inspected. `parse_plan` expects the same columns in all lines.
-        [group] if lacks_group_column => parse_plan(file, &lines, Some(group)),
-        _ => parse_plan(file, &lines, None),
+    if lacks_group_column && let [group] = groups[..] {
+        let offsets = parse_offsets(file, &lines)?;
+        return Ok(Plan::from([(group.to_owned(), offsets)]));
     }
+    parse_plan(file, &lines)
 }
 
+/// Returns the cells of each line that is not empty.
 fn read_csv(file: &str) -> Result<Vec<Vec<String>>, Stop> {
     let text =
         std::fs::read_to_string(file).map_err(|error| Stop::Failed(format!("{file}: {error}")))?;
@@ -320,41 +319,56 @@ fn read_csv(file: &str) -> Result<Vec<Vec<String>>, Stop> {
     Ok(lines.map(csv::parse).collect())
 }
 
-/// Parses lines of group, topic, partition and offset. If `only_group` is set, the lines have no
-/// group column.
-fn parse_plan(file: &str, lines: &[Vec<String>], only_group: Option<&str>) -> Result<Plan, Stop> {
+/// Parses lines of the form `GROUP,TOPIC,PARTITION,OFFSET`.
+fn parse_plan(file: &str, lines: &[Vec<String>]) -> Result<Plan, Stop> {
     let mut plan = Plan::new();
     for line in lines {
-        let Some((group, partition, offset)) = parse_plan_line(line, only_group) else {
-            bail!("{file}: invalid line {}", line.join(","));
-        };
-        plan.entry(group.to_owned())
-            .or_default()
-            .insert(partition, offset);
+        let (group, cells) = line.split_first().ok_or_else(|| invalid_line(file, line))?;
+        let (partition, offset) = parse_offset(cells).ok_or_else(|| invalid_line(file, line))?;
+
+        let offsets = plan.entry(group.trim().to_owned()).or_default();
+        offsets.insert(partition, offset);
     }
     Ok(plan)
 }
 
-/// Returns the group, partition and offset of a line, or `None` if the line is invalid.
-fn parse_plan_line<'a>(
-    line: &'a [String],
-    only_group: Option<&'a str>,
-) -> Option<(&'a str, TopicPartition, i64)> {
-    let number = |cell: Option<&str>| match cell.unwrap_or_default() {
-        // A missing column defaults to 0.
-        "" => Some(0),
-        cell => cell.parse::<i64>().ok(),
-    };
+/// Parses lines of the form `TOPIC,PARTITION,OFFSET`.
+fn parse_offsets(file: &str, lines: &[Vec<String>]) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+    let mut offsets = BTreeMap::new();
+    for line in lines {
+        let (partition, offset) = parse_offset(line).ok_or_else(|| invalid_line(file, line))?;
+        offsets.insert(partition, offset);
+    }
+    Ok(offsets)
+}
 
-    let mut cells = line.iter().map(|cell| cell.trim());
-    let group = only_group.or_else(|| cells.next()).unwrap_or_default();
+/// Parses the cells `TOPIC,PARTITION,OFFSET`. Returns `None` if a number is invalid, or if further
+/// cells follow.
+fn parse_offset(cells: &[String]) -> Option<(TopicPartition, i64)> {
+    // A missing cell is treated like an empty one.
+    let mut cells = cells.iter().map(|cell| cell.trim());
     let topic = cells.next().unwrap_or_default();
-    let partition = i32::try_from(number(cells.next())?).ok()?;
-    let offset = number(cells.next())?;
+    let partition = cells.next().unwrap_or_default();
+    let offset = cells.next().unwrap_or_default();
     if cells.next().is_some() {
         return None;
     }
-    Some((group, TopicPartition::new(topic, partition), offset))
+
+    let partition: i32 = if partition.is_empty() {
+        0
+    } else {
+        partition.parse().ok()?
+    };
+    let offset: i64 = if offset.is_empty() {
+        0
+    } else {
+        offset.parse().ok()?
+    };
+    Some((TopicPartition::new(topic, partition), offset))
+}
+
+fn invalid_line(file: &str, line: &[String]) -> Stop {
+    Stop::Failed(format!("{file}: invalid line {}", line.join(",")))
 }
 
 /// The new offset of a group in one partition.

@@ -103,11 +103,12 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         &[SERVER, CONTROLLER, OPTIONS],
         arguments,
     )?;
-    let action = action(&options)?;
+    let action = given_action(&options)?;
+    check_options(action, &options)?;
 
     let result = block_on(async {
         let client = connect(&options).await?;
-        match action {
+        match action.name {
             "generate" => generate(&client, &options).await,
             "execute" => execute::run(&client, &options).await,
             "verify" => verify::run(&client, &options).await,
@@ -118,8 +119,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     result.map_err(|stop| stop.on_stdout("Error: "))
 }
 
-/// Returns the name of the action, after checking that the other options fit it.
-fn action(options: &Options) -> Result<&'static str, Stop> {
+/// Returns the one action on the command line.
+fn given_action(options: &Options) -> Result<&'static Action, Stop> {
     let given: Vec<&Action> = ACTIONS
         .iter()
         .filter(|action| options.has(action.name))
@@ -129,7 +130,11 @@ fn action(options: &Options) -> Result<&'static str, Stop> {
             "Exactly one action is required: --generate, --execute, --verify, --cancel or --list.",
         ));
     };
+    Ok(action)
+}
 
+/// Fails if a required option of the action is missing, or if an option does not belong to it.
+fn check_options(action: &Action, options: &Options) -> Result<(), Stop> {
     for option in action.required {
         options.required(option)?;
     }
@@ -142,12 +147,13 @@ fn action(options: &Options) -> Result<&'static str, Stop> {
     .concat();
     for (option, _) in options.given() {
         if !allowed.contains(&option) {
-            // Both options are given, so this call always fails, with Kafka's message for a
-            // conflict.
-            options.exclude(option, &[action.name])?;
+            return Err(options.usage(format!(
+                "Option \"[{option}]\" can't be used with option \"[{}]\"",
+                action.name
+            )));
         }
     }
-    Ok(action.name)
+    Ok(())
 }
 
 /// Ends the tool with a message that Kafka's tool prints without `Error:`.
@@ -171,14 +177,14 @@ async fn list(client: &Client) -> Result<(), Stop> {
 
     println!("Current partition reassignments:");
     for (partition, change) in reassignments {
-        let part = |name, ids: &[i32]| match ids {
-            [] => String::new(),
-            ids => format!(" {name}: {}.", join(ids, ",")),
-        };
-        let adding = part("adding", &change.adding);
-        let removing = part("removing", &change.removing);
-        let replicas = join(&change.replicas, ",");
-        println!("{partition}: replicas: {replicas}.{adding}{removing}");
+        print!("{partition}: replicas: {}.", join(&change.replicas, ","));
+        if !change.adding.is_empty() {
+            print!(" adding: {}.", join(&change.adding, ","));
+        }
+        if !change.removing.is_empty() {
+            print!(" removing: {}.", join(&change.removing, ","));
+        }
+        println!();
     }
     Ok(())
 }

@@ -57,9 +57,9 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let tables = [SERVER, PROPERTY, PRINT_OPTIONS, OPTIONS];
     let options = Options::parse("Prints the records of topics.", &tables, arguments)?;
     check_options(&options)?;
-    let config = config(&options)?;
-    let group = group(&options, &config)?;
-    let start = start(&options)?;
+    let config = consumer_config(&options)?;
+    let group = group_id(&options, &config)?;
+    let start = start_position(&options)?;
     let mut printer = Printer {
         formatter: formatter(&options)?,
         limit: record_limit(&options)?,
@@ -133,7 +133,7 @@ pub fn warn_deprecated(options: &Options) {
     }
 }
 
-fn config(options: &Options) -> Result<ClientConfig, Stop> {
+fn consumer_config(options: &Options) -> Result<ClientConfig, Stop> {
     let file = options.value(COMMAND_CONFIG);
     let mut overrides = properties(options.values(COMMAND_PROPERTY));
     if let Some(level) = options.value("isolation-level") {
@@ -159,7 +159,7 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
 }
 
 /// Returns the group that `--group` or `group.id` names. If both are given, they must be equal.
-fn group(options: &Options, config: &ClientConfig) -> Result<Option<String>, Stop> {
+fn group_id(options: &Options, config: &ClientConfig) -> Result<Option<String>, Stop> {
     let option = options.value("group");
     let setting = config.get(GROUP_ID);
     if let (Some(option), Some(setting)) = (option, setting)
@@ -177,7 +177,7 @@ fn group(options: &Options, config: &ClientConfig) -> Result<Option<String>, Sto
 }
 
 /// Returns the position for `--partition`.
-fn start(options: &Options) -> Result<Position, Stop> {
+fn start_position(options: &Options) -> Result<Position, Stop> {
     match options.value("offset").map(str::to_lowercase).as_deref() {
         Some("earliest") => Ok(Position::Earliest),
         None if options.has("from-beginning") => Ok(Position::Earliest),
@@ -324,7 +324,7 @@ impl Printer {
 
     fn mark_closed(&mut self) {
         self.is_closed = true;
-        output_closed();
+        report_closed_output();
     }
 
     /// Prints records until the limit, the timeout, a signal, or an error of the output.
@@ -358,12 +358,11 @@ impl Printer {
         source: &mut Source,
         interrupted: &mut JoinHandle<u8>,
     ) -> Result<Option<ConsumedRecord>, Stop> {
-        // Check for a signal first, so that a backlog of fetched records does not delay the exit.
-        if !interrupted.is_finished() {
-            let ready = source.next_ready()?;
-            if ready.is_some() {
-                return Ok(ready);
-            }
+        // After a signal, fetched records are skipped, so that a backlog does not delay the exit.
+        // The `select!` below then returns the exit code.
+        let has_signal = interrupted.is_finished();
+        if !has_signal && let Some(record) = source.next_ready()? {
+            return Ok(Some(record));
         }
 
         // `source.next()` may commit the offsets of all records returned so far. If some of those
@@ -374,23 +373,30 @@ impl Printer {
             return Ok(None);
         }
 
-        // Without a timeout, this value is unused, because the branch that sleeps is disabled.
-        let timeout = self.timeout.unwrap_or_default();
         tokio::select! {
             biased;
             code = interrupted => Err(code.map_or_else(Stop::failed, Stop::Code)),
             record = source.next() => Ok(Some(record?)),
-            () = sleep(timeout), if self.timeout.is_some() => {
-                eprintln!("No record arrived within {} ms.", timeout.as_millis());
+            waited = wait_for_timeout(self.timeout) => {
+                eprintln!("No record arrived within {} ms.", waited.as_millis());
                 Ok(None)
             }
         }
     }
 }
 
+/// Sleeps for `timeout`, and returns it. Never returns without a timeout.
+async fn wait_for_timeout(timeout: Option<Duration>) -> Duration {
+    let Some(timeout) = timeout else {
+        return std::future::pending().await;
+    };
+    sleep(timeout).await;
+    timeout
+}
+
 /// Reports that standard output is closed. As in Kafka's tool, this is not a failure. Write errors
 /// are ignored, because standard error may be the same closed pipe.
-pub fn output_closed() {
+pub fn report_closed_output() {
     let _ = writeln!(
         stderr(),
         "Unable to write to standard out, closing consumer."

@@ -14,7 +14,7 @@ use crate::connect::{
     interrupted, load, properties,
 };
 use crate::records::console_consumer::{
-    PRINT_OPTIONS, formatter, idle_timeout, output_closed, print_total, record_limit,
+    PRINT_OPTIONS, formatter, idle_timeout, print_total, record_limit, report_closed_output,
     warn_deprecated,
 };
 use crate::records::formatter::{FormatError, Formatter};
@@ -29,7 +29,7 @@ const OPTIONS: &str = "\
 --property <KEY=VALUE>     Deprecated name of --formatter-property.";
 
 /// Maximum time of one request, so that heartbeats and signals are not delayed.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_TIME_MAX: Duration = Duration::from_millis(500);
 /// Default of the group id and of the client id.
 const GROUP: &str = "console-share-consumer";
 
@@ -87,10 +87,10 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let result = block_on(async {
         let client = connect_with(&options, &config).await?;
         let mut consumer = ShareConsumer::new(client, group, topic);
-        let result = printer.print(&mut consumer).await;
+        let result = printer.run(&mut consumer).await;
 
         if printer.is_closed {
-            output_closed();
+            report_closed_output();
             // Buffered records may not have been printed, so they must not be acknowledged.
             consumer.discard_acknowledgements();
         }
@@ -108,15 +108,23 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 }
 
 impl Printer {
-    async fn print(&mut self, consumer: &mut ShareConsumer) -> Result<(), Stop> {
+    /// Prints records to standard output, and flushes it at the end, also after an error.
+    async fn run(&mut self, consumer: &mut ShareConsumer) -> Result<(), Stop> {
         let mut out = terminal::record_output();
-        let result = self.print_to(&mut out, consumer).await;
-        self.is_closed |= out.flush().is_err();
+        let result = self.print_records(&mut out, consumer).await;
+        self.flush(&mut out);
         result
     }
 
+    /// Flushes the output. A failure sets `is_closed`.
+    fn flush(&mut self, out: &mut impl Write) {
+        if out.flush().is_err() {
+            self.is_closed = true;
+        }
+    }
+
     /// Prints records until the limit, the timeout, a signal, or an error of the output.
-    async fn print_to(
+    async fn print_records(
         &mut self,
         out: &mut impl Write,
         consumer: &mut ShareConsumer,
@@ -162,36 +170,41 @@ impl Printer {
             // returned so far. Flush first, so that no record is acknowledged without being
             // printed.
             if !consumer.is_ready() {
-                let flushed = out.flush();
-                if flushed.is_err() {
-                    self.is_closed = true;
+                self.flush(out);
+                if self.is_closed {
                     return Ok(None);
                 }
             }
+
             // `poll` is not cancel safe, so signals are checked between the calls instead of in a
             // `select!`.
             if let Some(code) = interrupted.as_mut().now_or_never() {
                 return Err(Stop::Code(code));
             }
 
-            let time_left = self
-                .timeout
-                .map(|timeout| timeout.saturating_sub(idle_since.elapsed()));
-            // Wait for at most `POLL`, or less if `--timeout-ms` expires earlier.
-            let record = consumer.poll(time_left.unwrap_or(POLL).min(POLL)).await?;
-            for (partition, error) in consumer.take_acknowledgement_errors() {
-                eprintln!("Failed to acknowledge records of partition {partition}: {error}");
-            }
-            if record.is_some() {
-                return Ok(record);
-            }
+            let time_left = match self.timeout {
+                Some(timeout) => timeout.saturating_sub(idle_since.elapsed()),
+                None => Duration::MAX,
+            };
+            // After the timeout has expired, the tool polls a last time without waiting.
+            let is_last_poll = time_left.is_zero();
 
-            // `time_left` is from before the poll, so the tool polls once more after the timeout
-            // has expired.
-            if time_left == Some(Duration::ZERO) {
+            if let Some(record) = poll(consumer, time_left.min(POLL_TIME_MAX)).await? {
+                return Ok(Some(record));
+            }
+            if is_last_poll {
                 eprintln!("No record arrived in time.");
                 return Ok(None);
             }
         }
     }
+}
+
+/// Waits for a record for at most `limit`, and reports the acknowledgements that have failed.
+async fn poll(consumer: &mut ShareConsumer, limit: Duration) -> Result<Option<SharedRecord>, Stop> {
+    let record = consumer.poll(limit).await?;
+    for (partition, error) in consumer.take_acknowledgement_errors() {
+        eprintln!("Failed to acknowledge records of partition {partition}: {error}");
+    }
+    Ok(record)
 }

@@ -39,6 +39,8 @@ const POSITIONAL: [&str; 6] = [
 /// Number of entries at the start of [`POSITIONAL`] that are required.
 const REQUIRED: usize = 5;
 
+/// Value of `--record-header-size` for null header values.
+const NULL_SIZE: i32 = -1;
 /// Time limit for reading a record.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The latency of every n-th record is printed.
@@ -68,20 +70,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         return Err(options.usage("Invalid value for --producer-acks. Please use '1' or 'all'."));
     }
 
-    // An omitted option counts as 0. The minimum also makes the casts below safe.
-    let number = |name: &str, min: i32| match options.number(name)?.unwrap_or(0) {
-        number if number >= min => Ok(number),
-        _ => Err(options.usage(format!("Value for --{name} must be at least {min}."))),
-    };
-    let count = number("num-records", 1)? as usize;
-    let sizes = Sizes {
-        key: number("record-key-size", 0)? as usize,
-        value: number("record-size", 0)? as usize,
-        headers: number("num-headers", 0)? as usize,
-        header_key: number("record-header-key-size", 0)? as usize,
-        // -1 fails the conversion, and so becomes a null value.
-        header_value: usize::try_from(number("record-header-size", -1)?).ok(),
-    };
+    let count = number_at_least(&options, "num-records", 1)? as usize;
+    let sizes = Sizes::new(&options)?;
 
     let acks = ("acks".to_owned(), acks.to_owned());
     let config = load(options.value(COMMAND_CONFIG), vec![acks], &[])?;
@@ -93,6 +83,36 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         print_summary(latencies);
         Ok(())
     })
+}
+
+impl Sizes {
+    fn new(options: &Options) -> Result<Self, Stop> {
+        let key = number_at_least(options, "record-key-size", 0)? as usize;
+        let value = number_at_least(options, "record-size", 0)? as usize;
+        let headers = number_at_least(options, "num-headers", 0)? as usize;
+        let header_key = number_at_least(options, "record-header-key-size", 0)? as usize;
+        let header_value = match number_at_least(options, "record-header-size", NULL_SIZE)? {
+            NULL_SIZE => None,
+            size => Some(size as usize),
+        };
+
+        Ok(Self {
+            key,
+            value,
+            headers,
+            header_key,
+            header_value,
+        })
+    }
+}
+
+/// Returns the value of an option, or 0 if it is omitted. Fails if that is less than `min`.
+fn number_at_least(options: &Options, name: &str, min: i32) -> Result<i32, Stop> {
+    let number: i32 = options.number(name)?.unwrap_or(0);
+    if number < min {
+        return Err(options.usage(format!("Value for --{name} must be at least {min}.")));
+    }
+    Ok(number)
 }
 
 fn print_summary(mut latencies: Vec<Duration>) {
@@ -146,9 +166,10 @@ async fn measure(
 ) -> Result<Vec<Duration>, Stop> {
     let mut consumer = consumer_at_end(&client, config, topic).await?;
 
-    let (sender, mut written) = mpsc::unbounded_channel();
+    let (sender, mut write_results) = mpsc::unbounded_channel();
     let on_completed = move |batch: Completed<'_, ()>| {
-        let _ = sender.send(batch.result.map(drop).map_err(ToString::to_string));
+        let result = batch.result.map_err(Stop::failed);
+        let _ = sender.send(result);
     };
     let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
     let writer = producer.topic(topic).await?;
@@ -172,16 +193,14 @@ async fn measure(
 
         let start = Instant::now();
         writer.send(record, ()).await;
-        if let Some(result) = written.recv().await {
-            result.map_err(Stop::Failed)?;
+        if let Some(Err(stop)) = write_results.recv().await {
+            return Err(stop);
         }
-        let read = timeout(WAIT_MAX, consumer.next()).await;
+        let consumed = read_next(&mut consumer).await?;
         let elapsed = start.elapsed();
 
-        let Ok(read) = read else {
-            bail!("The record was not read within 60 seconds.");
-        };
-        if !read?.is_some_and(|read| is_same(&read, &record)) {
+        let is_expected = consumed.is_some_and(|consumed| is_same(&consumed, &record));
+        if !is_expected {
             bail!("The record that was read is not the one that was written.");
         }
 
@@ -191,6 +210,14 @@ async fn measure(
         latencies.push(elapsed);
     }
     Ok(latencies)
+}
+
+/// Waits for the next record, and fails after [`WAIT_MAX`].
+async fn read_next(consumer: &mut Consumer) -> Result<Option<ConsumedRecord>, Stop> {
+    let Ok(result) = timeout(WAIT_MAX, consumer.next()).await else {
+        bail!("The record was not read within 60 seconds.");
+    };
+    Ok(result?)
 }
 
 /// Returns a consumer that is positioned at the current end of each partition of the topic.

@@ -156,7 +156,7 @@ impl TextFormat {
         let mut columns = Columns {
             out,
             separator: self.key_separator.as_bytes(),
-            is_first: true,
+            is_empty: true,
         };
 
         if self.print_timestamp {
@@ -201,7 +201,7 @@ impl TextFormat {
         }
 
         // A record without any column is not printed as an empty line.
-        if !columns.is_first {
+        if !columns.is_empty {
             columns.out.write_all(self.line_separator.as_bytes())?;
         }
         Ok(())
@@ -212,20 +212,20 @@ impl TextFormat {
         consumed: &ConsumedRecord,
         out: &mut impl Write,
     ) -> Result<(), FormatError> {
-        let mut is_first = true;
+        let mut headers = Columns {
+            out,
+            separator: self.headers_separator.as_bytes(),
+            is_empty: true,
+        };
         for (key, value) in consumed.record.headers.iter() {
-            if !is_first {
-                out.write_all(self.headers_separator.as_bytes())?;
-            }
-            is_first = false;
-
+            let out = headers.next()?;
             out.write_all(&key)?;
             out.write_all(b":")?;
             self.write_bytes(value.as_deref(), self.headers_deserializer, out)?;
         }
 
-        if is_first {
-            out.write_all(b"NO_HEADERS")?;
+        if headers.is_empty {
+            headers.out.write_all(b"NO_HEADERS")?;
         }
         Ok(())
     }
@@ -256,16 +256,17 @@ impl TextFormat {
 struct Columns<'a, W> {
     out: &'a mut W,
     separator: &'a [u8],
-    is_first: bool,
+    /// Whether no column has been started yet.
+    is_empty: bool,
 }
 
 impl<W: Write> Columns<'_, W> {
     /// Starts a column, and returns the writer for its content.
     fn next(&mut self) -> io::Result<&mut W> {
-        if !self.is_first {
+        if !self.is_empty {
             self.out.write_all(self.separator)?;
         }
-        self.is_first = false;
+        self.is_empty = false;
         Ok(self.out)
     }
 }
@@ -293,28 +294,29 @@ impl CoordinatorFormat {
     fn to_json(self, key: &[u8], value: Option<&[u8]>) -> Result<Option<String>, RecordError> {
         // A tombstone has no value and thus no version. The 0 is never printed.
         let version = value.map_or(Ok(0), value_version)?;
-        let types = match self {
-            Self::Offsets => OFFSETS,
-            Self::ClassicGroups => CLASSIC_GROUPS,
-            Self::ShareGroups => SHARE_GROUPS,
-            // The next two formats have a topic of their own, so they need no filter by type.
-            Self::Transactions => {
-                let (key, value) = TransactionRecord::decode(key, value)?.to_json(version);
-                return Ok(Some(record_json(key, value)));
-            }
-            Self::ShareState => {
-                let (key, value) = ShareStateRecord::decode(key, value)?.to_json(version);
-                return Ok(Some(record_json(key, value)));
+
+        let (key_json, value_json) = match self {
+            Self::Transactions => TransactionRecord::decode(key, value)?.to_json(version),
+            Self::ShareState => ShareStateRecord::decode(key, value)?.to_json(version),
+            Self::Offsets | Self::ClassicGroups | Self::ShareGroups => {
+                let record = Record::decode(key, value)?;
+                if !self.prints_type(record.type_number()) {
+                    return Ok(None);
+                }
+                record.to_json(version)
             }
         };
+        Ok(Some(record_json(key_json, value_json)))
+    }
 
-        let record = Record::decode(key, value)?;
-        if !types.contains(&record.type_number()) {
-            return Ok(None);
+    /// Returns whether this format prints the records of `__consumer_offsets` that have this type.
+    fn prints_type(self, type_number: i16) -> bool {
+        match self {
+            Self::Offsets => OFFSETS.contains(&type_number),
+            Self::ClassicGroups => CLASSIC_GROUPS.contains(&type_number),
+            Self::ShareGroups => SHARE_GROUPS.contains(&type_number),
+            Self::Transactions | Self::ShareState => false,
         }
-
-        let (key, value) = record.to_json(version);
-        Ok(Some(record_json(key, value)))
     }
 }
 

@@ -7,6 +7,7 @@ pub mod consumer_perf_test;
 mod deserializer;
 pub mod e2e_latency;
 mod formatter;
+mod json_object;
 mod line_reader;
 mod perf_settings;
 pub mod producer_perf_test;

@@ -11,12 +11,11 @@ use std::time::Duration;
 
 use ottla_base::TopicPartition;
 use ottla_client::terminal;
-use ottla_client::time::now_ms;
 use ottla_client::{
     ClientError, CommittedOffsets, ConsumedRecord, ConsumerEvent, ConsumerSettings, GroupConsumer,
-    OffsetAndEpoch, Subscription, join,
+    OffsetAndEpoch, Subscription,
 };
-use serde_json::Value;
+use ottla_config::ClientConfig;
 use tokio::time::timeout;
 
 use crate::Stop;
@@ -24,6 +23,7 @@ use crate::connect::{
     COMMAND_CONFIG, SERVER, block_on, close_consumer, connect_with, interrupted, load,
 };
 use crate::options::Options;
+use crate::records::json_object::JsonObject;
 
 const OPTIONS: &str = "\
 --topic <TOPIC>                 The topic to read.
@@ -63,49 +63,15 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     )?;
     let limit = options.number::<i64>("max-messages")?.unwrap_or(-1);
     let close_timeout_ms = options.number("close-timeout")?.unwrap_or(CLOSE_TIMEOUT_MS);
-    let close_timeout = Duration::from_millis(close_timeout_ms);
     let mut tool = VerifiableConsumer {
         // A negative number means unlimited.
         remaining: usize::try_from(limit).unwrap_or(usize::MAX),
         is_verbose: options.has("verbose"),
-        commits: !options.has("enable-autocommit"),
+        commits_each_batch: !options.has("enable-autocommit"),
+        close_timeout: Duration::from_millis(close_timeout_ms),
     };
 
-    block_on(async {
-        let client = connect_with(&options, &config).await?;
-        print("startup_complete", "")?;
-
-        let subscription = Subscription::Topics {
-            names: vec![options.required("topic")?.to_owned()],
-            create: true,
-        };
-        let settings = ConsumerSettings::new(&config)?;
-        let group = options.value("group-id");
-        let mut consumer = GroupConsumer::new(client, settings, &config, group, subscription)?;
-
-        let result = tokio::select! {
-            result = tool.consume(&mut consumer) => result,
-            code = interrupted() => {
-                print("shutdown_requested", "").and(Err(Stop::Code(code)))
-            }
-        };
-
-        let close = async {
-            if let Err(Stop::Failed(_)) = result {
-                // Leave without committing offsets, because the last records may not have been
-                // printed.
-                consumer.leave().await;
-            } else {
-                close_consumer(consumer).await;
-            }
-        };
-        if timeout(close_timeout, close).await.is_err() {
-            eprintln!("The consumer has not left the group within --close-timeout.");
-        }
-
-        let printed = print("shutdown_complete", "");
-        result.and(printed)
-    })
+    block_on(tool.run(&options, &config))
 }
 
 /// Returns the client settings that the options specify.
@@ -143,19 +109,48 @@ struct VerifiableConsumer {
     /// Number of records left to consume.
     remaining: usize,
     is_verbose: bool,
-    /// Whether the tool commits after each batch.
-    commits: bool,
+    commits_each_batch: bool,
+    close_timeout: Duration,
 }
 
 impl VerifiableConsumer {
+    /// Joins the group, consumes until the limit, a signal or an error, and leaves the group.
+    async fn run(&mut self, options: &Options, config: &ClientConfig) -> Result<(), Stop> {
+        let client = connect_with(options, config).await?;
+        print(JsonObject::event("startup_complete"))?;
+
+        let subscription = Subscription::Topics {
+            names: vec![options.required("topic")?.to_owned()],
+            create: true,
+        };
+        let settings = ConsumerSettings::new(config)?;
+        let group = options.value("group-id");
+        let mut consumer = GroupConsumer::new(client, settings, config, group, subscription)?;
+
+        let result = tokio::select! {
+            result = self.consume(&mut consumer) => result,
+            code = interrupted() => {
+                print(JsonObject::event("shutdown_requested")).and(Err(Stop::Code(code)))
+            }
+        };
+
+        let closed = timeout(self.close_timeout, close(consumer, &result)).await;
+        if closed.is_err() {
+            eprintln!("The consumer has not left the group within --close-timeout.");
+        }
+
+        let printed = print(JsonObject::event("shutdown_complete"));
+        result.and(printed)
+    }
+
     async fn consume(&mut self, consumer: &mut GroupConsumer) -> Result<(), Stop> {
         while self.remaining > 0 {
             match consumer.next().await? {
                 ConsumerEvent::Assigned(partitions) => {
-                    print("partitions_assigned", &partition_list(&partitions))?
+                    print_assignment_change("partitions_assigned", &partitions)?
                 }
                 ConsumerEvent::Revoked(partitions) => {
-                    print("partitions_revoked", &partition_list(&partitions))?
+                    print_assignment_change("partitions_revoked", &partitions)?
                 }
                 ConsumerEvent::Record(first) => self.consume_batch(consumer, first).await?,
             }
@@ -180,7 +175,7 @@ impl VerifiableConsumer {
         self.remaining -= records.len();
 
         let offsets = self.print_batch(&records)?;
-        if self.commits {
+        if self.commits_each_batch {
             let result = consumer.commit(offsets.clone()).await;
             print_commit(&offsets, result.err())?;
         }
@@ -207,88 +202,73 @@ impl VerifiableConsumer {
             let (Some(first), Some(last)) = (records.first(), records.last()) else {
                 continue;
             };
-            summaries.push(format!(
-                "{{{},\"count\":{},\"minOffset\":{},\"maxOffset\":{}}}",
-                partition_fields(partition),
-                records.len(),
-                first.record.offset,
-                last.record.offset
-            ));
+            let summary = with_partition(JsonObject::default(), partition)
+                .field("count", records.len())
+                .field("minOffset", first.record.offset)
+                .field("maxOffset", last.record.offset);
+            summaries.push(summary);
 
             let next = OffsetAndEpoch::new(last.record.offset + 1, last.batch.leader_epoch());
             offsets.insert(partition.clone(), next);
         }
 
-        let count = records.len();
-        let summaries = summaries.join(",");
-        print(
-            "records_consumed",
-            &format!(",\"count\":{count},\"partitions\":[{summaries}]"),
-        )?;
+        let event = JsonObject::event("records_consumed")
+            .field("count", records.len())
+            .array("partitions", summaries);
+        print(event)?;
         Ok(offsets)
     }
 }
 
-fn print_record(consumed: &ConsumedRecord) -> Result<(), Stop> {
-    let text = |bytes: Option<&[u8]>| {
-        bytes.map_or(Value::Null, |bytes| String::from_utf8_lossy(bytes).into())
-    };
+/// Leaves the group after consuming has ended with `result`. After a failure, no offsets are
+/// committed, because the last records may not have been printed.
+async fn close(consumer: GroupConsumer, result: &Result<(), Stop>) {
+    if let Err(Stop::Failed(_)) = result {
+        consumer.leave().await;
+    } else {
+        close_consumer(consumer).await;
+    }
+}
 
+fn print_assignment_change(name: &str, partitions: &BTreeSet<TopicPartition>) -> Result<(), Stop> {
+    let partitions = partitions
+        .iter()
+        .map(|partition| with_partition(JsonObject::default(), partition));
+    print(JsonObject::event(name).array("partitions", partitions))
+}
+
+fn print_record(consumed: &ConsumedRecord) -> Result<(), Stop> {
     let record = &consumed.record;
-    let key = text(record.key.as_deref());
-    let value = text(record.value.as_deref());
-    let fields = partition_fields(&consumed.partition);
-    let offset = record.offset;
-    print(
-        "record_data",
-        &format!(",\"key\":{key},\"value\":{value},{fields},\"offset\":{offset}"),
-    )
+    let key = record.key.as_deref().map(String::from_utf8_lossy);
+    let value = record.value.as_deref().map(String::from_utf8_lossy);
+
+    let event = JsonObject::event("record_data")
+        .nullable_string("key", key.as_deref())
+        .nullable_string("value", value.as_deref());
+    print(with_partition(event, &consumed.partition).field("offset", record.offset))
 }
 
 fn print_commit(offsets: &CommittedOffsets, error: Option<ClientError>) -> Result<(), Stop> {
     let offsets = offsets.iter().map(|(partition, consumed)| {
-        format!(
-            "{{{},\"offset\":{}}}",
-            partition_fields(partition),
-            consumed.offset
-        )
+        with_partition(JsonObject::default(), partition).field("offset", consumed.offset)
     });
-    let offsets = join(offsets, ",");
 
-    let success = error.is_none();
-    let message = match error {
-        Some(error) => format!("\"error\":{},", Value::from(error.to_string())),
-        None => String::new(),
-    };
-    print(
-        "offsets_committed",
-        &format!(",\"offsets\":[{offsets}],{message}\"success\":{success}"),
-    )
+    let mut event = JsonObject::event("offsets_committed").array("offsets", offsets);
+    if let Some(error) = &error {
+        event = event.string("error", &error.to_string());
+    }
+    print(event.field("success", error.is_none()))
 }
 
-/// Formats the JSON fields `topic` and `partition`, without braces.
-fn partition_fields(partition: &TopicPartition) -> String {
-    format!(
-        "\"topic\":{},\"partition\":{}",
-        Value::from(&*partition.topic),
-        partition.partition
-    )
+/// Adds the fields `topic` and `partition` to an object.
+fn with_partition(object: JsonObject, partition: &TopicPartition) -> JsonObject {
+    object
+        .string("topic", &partition.topic)
+        .field("partition", partition.partition)
 }
 
-/// Formats the JSON field `partitions`, with the leading comma that [`print`] expects.
-fn partition_list(partitions: &BTreeSet<TopicPartition>) -> String {
-    let partitions = partitions
-        .iter()
-        .map(|partition| format!("{{{}}}", partition_fields(partition)));
-    format!(",\"partitions\":[{}]", join(partitions, ","))
-}
-
-/// Prints an event. `fields` begins with a comma, unless it is empty.
-fn print(name: &str, fields: &str) -> Result<(), Stop> {
-    let now = now_ms();
-    let event = terminal::for_stdout(format_args!(
-        "{{\"timestamp\":{now},\"name\":\"{name}\"{fields}}}"
-    ));
-    writeln!(stdout(), "{event}")
+fn print(event: JsonObject) -> Result<(), Stop> {
+    let line = terminal::for_stdout(format_args!("{event}"));
+    writeln!(stdout(), "{line}")
         .map_err(|error| Stop::Failed(format!("failed to write to standard output: {error}")))
 }

@@ -10,14 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use ottla_client::producer::{Completed, Record, TopicWriter};
-use ottla_client::time::now_ms;
 use ottla_client::{ClientError, Producer, ProducerSettings};
 use ottla_config::ClientConfig;
-use serde_json::Value;
 
 use crate::Stop;
 use crate::connect::{COMMAND_CONFIG, SERVER, block_on, connect_with, interrupted, load};
 use crate::options::Options;
+use crate::records::json_object::JsonObject;
 use crate::records::throttle::Throttle;
 
 const OPTIONS: &str = "\
@@ -29,66 +28,6 @@ const OPTIONS: &str = "\
 --value-prefix <NUMBER>     Number before each value, separated by a dot.
 --repeating-keys <COUNT>    Use the keys from 0 to COUNT - 1 in turn.
 --producer.config <FILE>    Deprecated name of --command-config.";
-
-/// Key and value of a record in flight, for the event that reports its result.
-#[derive(Clone)]
-struct Texts {
-    key: Option<String>,
-    value: String,
-}
-
-/// Records to write.
-struct Plan {
-    topic: String,
-    count: u64,
-    /// Records per second; negative without a limit.
-    throughput: i64,
-    /// Timestamp of the first record.
-    create_time: Option<i64>,
-    /// Number before each value.
-    prefix: Option<i32>,
-    /// Number of different keys. Without it, keys are null.
-    keys: Option<u64>,
-}
-
-/// State shared by the sending loop, the producer's callback and the signal handler.
-#[derive(Default)]
-struct Progress {
-    sent: AtomicU64,
-    acked: AtomicU64,
-    is_stopped: AtomicBool,
-}
-
-impl Plan {
-    fn new(options: &Options) -> Result<Self, Stop> {
-        let topic = options.required("topic")?.to_owned();
-        let max_messages: i64 = options.number("max-messages")?.unwrap_or(-1);
-        let throughput = options.number("throughput")?.unwrap_or(-1);
-        let create_time: Option<i64> = options.number("message-create-time")?;
-
-        Ok(Self {
-            topic,
-            // A negative number means unlimited.
-            count: max_messages.try_into().unwrap_or(u64::MAX),
-            throughput,
-            // With -1, as without the option, records get the current time.
-            create_time: create_time.filter(|time| *time != -1),
-            prefix: options.number("value-prefix")?,
-            keys: options.number("repeating-keys")?,
-        })
-    }
-
-    /// Returns the key and the value of the record with this number.
-    fn texts(&self, number: u64) -> Texts {
-        // `--repeating-keys 0` is treated as 1, to avoid a division by zero.
-        let key = self.keys.map(|keys| (number % keys.max(1)).to_string());
-        let value = match self.prefix {
-            Some(prefix) => format!("{prefix}.{number}"),
-            None => number.to_string(),
-        };
-        Texts { key, value }
-    }
-}
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let description = "Writes increasing numbers, and prints which records are acknowledged.";
@@ -111,121 +50,182 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     block_on(produce(&options, &config, plan))
 }
 
+/// Which records to write, and how fast.
+struct Plan {
+    topic: String,
+    record_count: u64,
+    /// Records per second; negative without a limit.
+    throughput: i64,
+    /// Timestamp of the first record. Without it, records get the current time.
+    create_time_ms: Option<i64>,
+    /// Number before each value.
+    value_prefix: Option<i32>,
+    /// Number of different keys. Without it, keys are null.
+    key_count: Option<u64>,
+}
+
+/// Key and value of a record. The producer returns them with the result, which the event reports.
+#[derive(Clone)]
+struct Payload {
+    key: Option<String>,
+    value: String,
+}
+
+impl Plan {
+    fn new(options: &Options) -> Result<Self, Stop> {
+        let topic = options.required("topic")?.to_owned();
+        let max_messages: i64 = options.number("max-messages")?.unwrap_or(-1);
+        let throughput = options.number("throughput")?.unwrap_or(-1);
+        let create_time_ms: Option<i64> = options.number("message-create-time")?;
+
+        Ok(Self {
+            topic,
+            // A negative number means unlimited.
+            record_count: max_messages.try_into().unwrap_or(u64::MAX),
+            throughput,
+            // -1 is the same as omitting the option.
+            create_time_ms: create_time_ms.filter(|time_ms| *time_ms != -1),
+            value_prefix: options.number("value-prefix")?,
+            key_count: options.number("repeating-keys")?,
+        })
+    }
+
+    /// Returns the key and the value of the record with this number.
+    fn payload(&self, number: u64) -> Payload {
+        // `--repeating-keys 0` is treated as 1, to avoid a division by zero.
+        let key = self
+            .key_count
+            .map(|count| (number % count.max(1)).to_string());
+        let value = match self.value_prefix {
+            Some(prefix) => format!("{prefix}.{number}"),
+            None => number.to_string(),
+        };
+        Payload { key, value }
+    }
+}
+
+/// State shared by the sending loop, the producer's callback and the signal handler.
+struct Progress {
+    start: Instant,
+    /// The throughput of the plan, which the last event reports next to the actual one.
+    target_throughput: i64,
+    sent: AtomicU64,
+    acked: AtomicU64,
+    is_stopped: AtomicBool,
+}
+
+/// Writes the records of the plan, and prints the final events when all are written or a signal
+/// arrives.
 async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result<(), Stop> {
     let client = connect_with(options, config).await?;
-    let start = Instant::now();
-    let progress = Arc::new(Progress::default());
-    let callback_progress = progress.clone();
-    let on_completed = move |batch: Completed<'_, Texts>| print_batch(&batch, &callback_progress);
-    let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
-    let producer = Arc::new(producer);
-    print(&event("startup_complete"));
-    let topic = producer.topic(&plan.topic).await?;
-
-    let target = plan.throughput;
-    let signal_task = tokio::spawn({
-        let producer = producer.clone();
-        let progress = progress.clone();
-        async move {
-            let code = interrupted().await;
-            shut_down(&producer, &progress, start, target).await;
-            std::process::exit(code.into());
-        }
+    let progress = Arc::new(Progress {
+        start: Instant::now(),
+        target_throughput: plan.throughput,
+        sent: AtomicU64::new(0),
+        acked: AtomicU64::new(0),
+        is_stopped: AtomicBool::new(false),
     });
 
-    send_records(&topic, &plan, &progress, start).await;
+    let callback_progress = progress.clone();
+    let on_completed =
+        move |batch: Completed<'_, Payload>| report_batch(&batch, &callback_progress);
+    let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
+    let producer = Arc::new(producer);
+    println!("{}", JsonObject::event("startup_complete"));
 
+    let topic = producer.topic(&plan.topic).await?;
+    let signal_task = tokio::spawn(exit_on_signal(producer.clone(), progress.clone()));
+    send_records(&topic, &plan, &progress).await;
     signal_task.abort();
-    shut_down(&producer, &progress, start, target).await;
+
+    shut_down(&producer, &progress).await;
     Ok(())
 }
 
+/// Waits for SIGINT or SIGTERM, shuts down, and exits the process.
+async fn exit_on_signal(producer: Arc<Producer<Payload>>, progress: Arc<Progress>) {
+    let code = interrupted().await;
+    shut_down(&producer, &progress).await;
+    std::process::exit(code.into());
+}
+
 /// Sends the records of the plan at its rate. Never returns if a signal stops it.
-async fn send_records(
-    topic: &TopicWriter<Texts>,
-    plan: &Plan,
-    progress: &Progress,
-    start: Instant,
-) {
+async fn send_records(topic: &TopicWriter<Payload>, plan: &Plan, progress: &Progress) {
     let mut throttle = Throttle::new(plan.throughput as f64);
-    let mut create_time = plan.create_time;
-    for number in 0..plan.count {
+    let mut create_time_ms = plan.create_time_ms;
+    for number in 0..plan.record_count {
         if progress.is_stopped.load(Ordering::Relaxed) {
-            // Stop producing and wait for the signal handler task to exit the process.
+            // Stop producing, and wait for `exit_on_signal` to exit the process.
             std::future::pending::<()>().await;
         }
 
-        let texts = plan.texts(number);
+        let payload = plan.payload(number);
         let record = Record {
-            timestamp: create_time,
-            key: texts.key.as_deref().map(str::as_bytes),
-            value: Some(texts.value.as_bytes()),
+            timestamp: create_time_ms,
+            key: payload.key.as_deref().map(str::as_bytes),
+            value: Some(payload.value.as_bytes()),
             ..Record::default()
         };
         progress.sent.fetch_add(1, Ordering::Relaxed);
-        topic.send(record, texts.clone()).await;
+        topic.send(record, payload.clone()).await;
 
         // Like Kafka's tool, add the whole time since the start after each record, not the time
         // since the previous record. The timestamps therefore advance faster than the clock.
-        if let Some(time) = &mut create_time {
-            *time = time.saturating_add(start.elapsed().as_millis() as i64);
+        if let Some(time_ms) = &mut create_time_ms {
+            let elapsed_ms = progress.start.elapsed().as_millis() as i64;
+            *time_ms = time_ms.saturating_add(elapsed_ms);
         }
         throttle.wait(number).await;
     }
 }
 
 /// Stops the sending loop, waits for the records in flight, and prints the final events.
-async fn shut_down(producer: &Producer<Texts>, progress: &Progress, start: Instant, target: i64) {
+async fn shut_down(producer: &Producer<Payload>, progress: &Progress) {
     progress.is_stopped.store(true, Ordering::Relaxed);
     producer.flush().await;
-    print(&event("shutdown_complete"));
+    println!("{}", JsonObject::event("shutdown_complete"));
 
     let sent = progress.sent.load(Ordering::Relaxed);
     let acked = progress.acked.load(Ordering::Relaxed);
-    let rate = acked as f64 / start.elapsed().as_secs_f64();
-    print(&format!(
-        "{},\"sent\":{sent},\"acked\":{acked},\"target_throughput\":{target},\"avg_throughput\":\
-         {rate}",
-        event("tool_data")
-    ));
+    let average_throughput = acked as f64 / progress.start.elapsed().as_secs_f64();
+    let summary = JsonObject::event("tool_data")
+        .field("sent", sent)
+        .field("acked", acked)
+        .field("target_throughput", progress.target_throughput)
+        .field("avg_throughput", average_throughput);
+    println!("{summary}");
 }
 
-/// Prints a JSON event for each record of a completed batch.
-fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
-    let topic = Value::from(batch.topic);
+/// Counts the acknowledged records of a completed batch, and prints an event for each record.
+fn report_batch(batch: &Completed<'_, Payload>, progress: &Progress) {
     let mut lines = String::new();
-    for (index, texts) in batch.contexts.iter().enumerate() {
-        let key = Value::from(texts.key.as_deref());
-        let value = Value::from(texts.value.as_str());
-        let fields = format_args!("\"key\":{key},\"value\":{value}");
-        lines += &match batch.result {
-            Ok(base_offset) => {
-                let offset = record_offset(base_offset, index);
-                let partition = batch.partition;
-                format!(
-                    "{},{fields},\"offset\":{offset},\"topic\":{topic},\"partition\":\
-                     {partition}}}\n",
-                    event("producer_send_success")
-                )
-            }
-            Err(error) => {
-                let name = exception_name(error);
-                let message = Value::from(error.to_string());
-                format!(
-                    "{},{fields},\"topic\":{topic},\"exception\":\"class \
-                     org.apache.kafka.common.errors.{name}\",\"message\":{message}}}\n",
-                    event("producer_send_error")
-                )
-            }
+    for (index, payload) in batch.contexts.iter().enumerate() {
+        let event = match batch.result {
+            Ok(base_offset) => record_event("producer_send_success", payload)
+                .field("offset", record_offset(base_offset, index))
+                .string("topic", batch.topic)
+                .field("partition", batch.partition),
+            Err(error) => record_event("producer_send_error", payload)
+                .string("topic", batch.topic)
+                .string("exception", &exception_class(error))
+                .string("message", &error.to_string()),
         };
+        lines.push_str(&event.to_string());
+        lines.push('\n');
     }
 
     if batch.result.is_ok() {
-        progress
-            .acked
-            .fetch_add(batch.contexts.len() as u64, Ordering::Relaxed);
+        let record_count = batch.contexts.len() as u64;
+        progress.acked.fetch_add(record_count, Ordering::Relaxed);
     }
     let _ = stdout().lock().write_all(lines.as_bytes());
+}
+
+/// Starts an event about one record.
+fn record_event(name: &str, payload: &Payload) -> JsonObject {
+    JsonObject::event(name)
+        .nullable_string("key", payload.key.as_deref())
+        .string("value", &payload.value)
 }
 
 /// Returns the offset of the record at `index` in its batch. With `acks=0`, the broker returns no
@@ -238,20 +238,12 @@ fn record_offset(base_offset: i64, index: usize) -> i64 {
     }
 }
 
-/// The event needs a Java class, so all errors without an error code are reported as timeouts.
-fn exception_name(error: &ClientError) -> String {
-    match error {
+/// Returns the class of the Java exception for an error, as Java prints it. Errors without an error
+/// code have no such class, and are reported as timeouts.
+fn exception_class(error: &ClientError) -> String {
+    let name = match error {
         ClientError::Api(error) => error.exception(),
         _ => "TimeoutException".to_owned(),
-    }
-}
-
-/// Returns the start of a JSON event. The caller appends further fields and the closing brace.
-fn event(name: &str) -> String {
-    format!("{{\"timestamp\":{},\"name\":\"{name}\"", now_ms())
-}
-
-/// Prints an event that [`event`] has started, and adds its closing brace.
-fn print(event: &str) {
-    println!("{event}}}");
+    };
+    format!("class org.apache.kafka.common.errors.{name}")
 }

@@ -50,7 +50,7 @@ const HEALTH: &[&str] = &[
 
 /// Options that are restricted to certain actions, with those actions.
 const ACTIONS_OF: &[(&str, &[&str])] = &[
-    ("config", &["create", "alter"]),
+    ("config", &["create"]),
     ("partitions", &["create", "alter"]),
     ("replication-factor", &["create"]),
     ("replica-assignment", &["create", "alter"]),
@@ -77,20 +77,31 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
 }
 
 async fn execute(action: &str, options: &Options) -> Result<(), Stop> {
-    // Parse the topic options before connecting, so that invalid arguments are reported even if
-    // no broker is reachable.
-    let new = match action {
-        "create" | "alter" => Some(new_topic(options)?),
-        _ => None,
-    };
-
-    let client = connect(options).await?;
-    match (action, new) {
-        ("create", Some(new)) => create(&client, options, new).await,
-        ("alter", Some(new)) => alter(&client, options, new).await,
-        ("list", _) => list(&client, options).await,
-        ("delete", _) => delete(&client, options).await,
-        _ => describe::run(&client, options).await,
+    // `--create` and `--alter` parse the topic options before they connect, so that invalid
+    // arguments are reported even if no broker is reachable.
+    match action {
+        "create" => {
+            let topic = new_topic(options)?;
+            let client = connect(options).await?;
+            create(&client, options, topic).await
+        }
+        "alter" => {
+            let topic = new_topic(options)?;
+            let client = connect(options).await?;
+            alter(&client, options, topic).await
+        }
+        "list" => {
+            let client = connect(options).await?;
+            list(&client, options).await
+        }
+        "delete" => {
+            let client = connect(options).await?;
+            delete(&client, options).await
+        }
+        _ => {
+            let client = connect(options).await?;
+            describe::run(&client, options).await
+        }
     }
 }
 
@@ -117,8 +128,8 @@ fn check_options(action: &str, options: &Options) -> Result<(), Stop> {
         }
         "alter" => {
             options.required("topic")?;
-            // Configs are changed with `kafka-configs`. This check rejects `--config` although
-            // `ACTIONS_OF` allows it.
+            // Configs are changed with `kafka-configs`. This conflict is reported before a missing
+            // `--partitions`, which would be misleading.
             options.exclude("alter", &["config"])?;
             options.required("partitions")?;
         }
@@ -126,8 +137,9 @@ fn check_options(action: &str, options: &Options) -> Result<(), Stop> {
         _ => {}
     }
 
-    for (option, allowed) in ACTIONS_OF {
-        if !allowed.contains(&action) {
+    // An option conflicts with each action that it is not meant for.
+    for (option, allowed_actions) in ACTIONS_OF {
+        if !allowed_actions.contains(&action) {
             options.exclude(option, &[action])?;
         }
     }

@@ -73,8 +73,10 @@ enum Treatment<'k> {
     /// The value is imported under these keys: its own, or those of its successors that are not
     /// set.
     Import(Vec<&'k str>),
-    /// The setting has been removed. If that has an effect, there is a warning.
-    Removed(Option<String>),
+    /// The setting has been removed without a successor. There is a warning if that has an effect.
+    Removed {
+        warning: Option<String>,
+    },
     Unknown,
     /// The setting prevents the conversion, for this reason.
     Refused(String),
@@ -89,30 +91,35 @@ impl<'k> Treatment<'k> {
             return Self::Refused(format!("{key}: {why}"));
         }
 
+        let replacement = Replacement::of(key, value);
+        if let Some(Replacement::Advice(_) | Replacement::Nothing) = replacement {
+            // The predicate is only called for successors, and this setting has none.
+            let warning = removal_warning(key, value, |_| false);
+            return Self::Removed { warning };
+        }
+
+        // Only topics have a fixed set of keys. An unknown key of a broker is kept, because it can
+        // have a listener prefix or belong to a plugin.
         let definition = find(kind.scope(), key);
-        let keys = match Replacement::of(key, value) {
-            Some(Replacement::Keys(successors)) => successors
-                .iter()
-                .copied()
-                .filter(|successor| !values.contains_key(*successor))
-                .collect(),
-            Some(_) => {
-                // The setting has no successor that could be set instead.
-                let is_successor_set = |_: &str| false;
-                return Self::Removed(removal_warning(key, value, is_successor_set));
-            }
-            // Only topics have a fixed set of keys. An unknown key of a broker is kept, because it
-            // can have a listener prefix or belong to a plugin.
-            None if kind == ConfigKind::Topic && definition.is_none() => return Self::Unknown,
-            None => vec![key],
-        };
+        let is_known = definition.is_some() || replacement.is_some();
+        if kind == ConfigKind::Topic && !is_known {
+            return Self::Unknown;
+        }
 
         if let Some(definition) = definition
             && let Err(error) = parse_value(definition, value)
         {
             return Self::Refused(format!("{error}. Change it with kafka-configs.sh"));
         }
-        Self::Import(keys)
+
+        let Some(Replacement::Keys(successors)) = replacement else {
+            return Self::Import(vec![key]);
+        };
+        let unset_successors = successors
+            .iter()
+            .copied()
+            .filter(|successor| !values.contains_key(*successor));
+        Self::Import(unset_successors.collect())
     }
 }
 
@@ -182,9 +189,10 @@ impl Conversion<'_> {
             self.check_unclean_election(path, key, value);
             match Treatment::of(kind, key, value, values) {
                 Treatment::Import(keys) => self.add_value(kind, name, &keys, value)?,
-                Treatment::Removed(None) => {}
-                Treatment::Removed(Some(warning)) => {
-                    self.findings.note(format!("/config/{path}: {warning}"));
+                Treatment::Removed { warning } => {
+                    if let Some(warning) = warning {
+                        self.findings.note(format!("/config/{path}: {warning}"));
+                    }
                 }
                 Treatment::Unknown => self.note_unknown(path, key),
                 Treatment::Refused(reason) => {

@@ -35,6 +35,13 @@ struct TopicZnode {
     confluent_cluster_link: Option<IgnoredAny>,
 }
 
+/// An entry of [`TopicZnode::partitions`].
+struct Assignment {
+    /// The partition number as it is written in the znode. The other maps use the same key.
+    key: String,
+    replicas: Vec<i32>,
+}
+
 /// The znode `/brokers/topics/NAME/partitions/INDEX/state`.
 #[derive(Deserialize)]
 struct StateZnode {
@@ -57,6 +64,25 @@ impl TopicZnode {
              MirrorMaker 2, and delete it"
         );
         Ok(())
+    }
+}
+
+/// Returns the record of a partition that has never had a leader. For any other partition,
+/// [`apply_state`] then replaces the ISR and the epochs.
+fn initial_record(topic_id: Uuid, partition_id: i32, replicas: Vec<i32>) -> PartitionRecord {
+    PartitionRecord {
+        partition_id,
+        topic_id,
+        isr: replicas.clone(),
+        // ZooKeeper does not know the log directory of a replica (KIP-858).
+        directories: vec![DIRECTORY_MIGRATING; replicas.len()],
+        replicas,
+        // All imported partitions start without a leader. The controller elects a member of the ISR
+        // once its broker has registered.
+        leader: -1,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        ..PartitionRecord::default()
     }
 }
 
@@ -128,37 +154,25 @@ impl Conversion<'_> {
     }
 
     fn add_partitions(&mut self, name: &str, topic_id: Uuid, mut topic: TopicZnode) -> Result<()> {
-        // Sort by number. The keys are sorted as text.
-        let mut partitions = BTreeMap::new();
+        // The keys are sorted as text, but a gap can only be found in numeric order.
+        let mut assignments = BTreeMap::new();
         for (key, replicas) in topic.partitions {
             let partition_id: i32 = key.parse().with_context(|| format!("partition {key}"))?;
-            partitions.insert(partition_id, (key, replicas));
+            assignments.insert(partition_id, Assignment { key, replicas });
         }
 
-        for ((partition_id, (key, replicas)), expected) in partitions.into_iter().zip(0..) {
+        for (expected, (partition_id, assignment)) in (0..).zip(assignments) {
+            let Assignment { key, replicas } = assignment;
             ensure!(partition_id == expected, "partition {expected} is missing");
             ensure!(
                 BTreeSet::from_iter(&replicas).len() == replicas.len(),
                 "partition {partition_id} lists a replica twice. Reassign it"
             );
 
-            // The partition starts without a leader (-1). The controller elects a member of the ISR
-            // once its broker has registered. The ISR and the epochs here are those of a partition
-            // that has never had a leader; otherwise, `add_partition` replaces them. ZooKeeper does
-            // not know the log directory of a replica, which `DIRECTORY_MIGRATING` expresses
-            // (KIP-858).
             let record = PartitionRecord {
-                partition_id,
-                topic_id,
-                isr: replicas.clone(),
-                directories: vec![DIRECTORY_MIGRATING; replicas.len()],
-                replicas,
                 adding_replicas: topic.adding_replicas.remove(&key).unwrap_or_default(),
                 removing_replicas: topic.removing_replicas.remove(&key).unwrap_or_default(),
-                leader: -1,
-                leader_epoch: 0,
-                partition_epoch: 0,
-                ..PartitionRecord::default()
+                ..initial_record(topic_id, partition_id, replicas)
             };
             self.add_partition(name, record)?;
         }

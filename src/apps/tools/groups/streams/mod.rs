@@ -66,8 +66,14 @@ const FOREIGN_KEY_JOIN_MARKERS: [&str; 2] = [
 ];
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
-    let positions = [POSITIONS, RELATIVE_POSITIONS, CURRENT_AND_EXPORT];
-    let tables = [&[SERVER, groups::OPTIONS, OPTIONS], &positions[..]].concat();
+    let tables = [
+        SERVER,
+        groups::OPTIONS,
+        OPTIONS,
+        POSITIONS,
+        RELATIVE_POSITIONS,
+        CURRENT_AND_EXPORT,
+    ];
     let options = Options::parse(
         "Manages the groups of Kafka Streams applications.",
         &tables,
@@ -104,13 +110,14 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     requires(options, "dry-run", &["reset-offsets"])?;
     requires(options, "execute", &["reset-offsets"])?;
 
-    // Deleting topics has no dry run, so a reset that deletes them needs `--execute`.
+    requires(
+        options,
+        "delete-all-internal-topics",
+        &["reset-offsets", "delete"],
+    )?;
+    // Deleting topics has no dry run, so a reset that deletes all or some of them needs
+    // `--execute`.
     if options.has("delete-all-internal-topics") {
-        requires(
-            options,
-            "delete-all-internal-topics",
-            &["reset-offsets", "delete"],
-        )?;
         requires(options, "reset-offsets", &["execute"])?;
     } else {
         requires(options, "delete-internal-topic", &["execute"])?;
@@ -143,7 +150,7 @@ async fn execute(options: &Options) -> Result<(), Stop> {
     if options.has("delete") {
         delete_groups(&client, options, &groups).await
     } else if options.has("reset-offsets") {
-        reset(&client, options, &groups).await
+        reset_groups(&client, options, &groups).await
     } else if options.has("delete-offsets") {
         delete_offsets(&client, options).await
     } else if options.has("topology") {
@@ -176,53 +183,67 @@ async fn input_partitions(client: &Client, id: &str) -> Result<Vec<TopicPartitio
 
 /// Computes and prints the new offsets of each inactive group. With `--execute`, commits them and
 /// deletes the selected internal topics.
-async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<(), Stop> {
+async fn reset_groups(client: &Client, options: &Options, ids: &[&str]) -> Result<(), Stop> {
     let mut plan = Plan::new();
-    for id in groups {
-        let group = match client.describe_streams_group(id).await {
-            Ok(group) if !group.state().is_inactive() => {
+    for &id in ids {
+        let offsets = match client.describe_streams_group(id).await {
+            Ok(group) if group.state().is_inactive() => {
+                reset_group(client, options, id, Some(&group)).await?
+            }
+            Ok(group) => {
                 reset::print_active(id, group.state().name());
                 // The empty entry keeps the heading of the table in the output, even if all groups
                 // are active.
-                plan.insert((*id).to_owned(), BTreeMap::new());
-                continue;
+                BTreeMap::new()
             }
-            Ok(group) => Some(group),
-            // A missing group is not an error, because committing the offsets creates it. It has no
-            // topology, so only the topics in `--delete-internal-topic` can be deleted.
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
+            // A missing group is not an error, because committing the offsets creates it.
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {
+                reset_group(client, options, id, None).await?
+            }
             Err(error) => return Err(execution_exception(error)),
         };
-
-        let committed = client
-            .group_offsets(id)
-            .await
-            .map_err(execution_exception)?;
-        let partitions = partitions_to_reset(client, options, id, &committed).await?;
-        let offsets = reset::new_offsets(client, options, id, &partitions, &committed).await?;
-
-        if options.has("execute") {
-            client
-                .commit_offsets(id, &offsets)
-                .await
-                .map_err(|error| reset::alter_failed(error, &offsets))?;
-
-            let topics = match &group {
-                Some(group) if options.has("delete-all-internal-topics") => {
-                    select_internal_topics(group)
-                }
-                _ => options
-                    .values("delete-internal-topic")
-                    .map(str::to_owned)
-                    .collect(),
-            };
-            delete_internal_topics(client, id, &topics).await?;
-        }
-        plan.insert((*id).to_owned(), offsets);
+        plan.insert(id.to_owned(), offsets);
     }
 
     reset::print_plan(&plan, options, GroupKind::Streams);
     Ok(())
+}
+
+/// Returns the new offsets of a group without members. With `--execute`, commits them and deletes
+/// the selected internal topics. `group` is `None` if the group does not exist.
+async fn reset_group(
+    client: &Client,
+    options: &Options,
+    id: &str,
+    group: Option<&StreamsGroup>,
+) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
+    let committed = client
+        .group_offsets(id)
+        .await
+        .map_err(execution_exception)?;
+    let partitions = partitions_to_reset(client, options, id, &committed).await?;
+    let offsets = reset::new_offsets(client, options, id, &partitions, &committed).await?;
+    if !options.has("execute") {
+        return Ok(offsets);
+    }
+
+    client
+        .commit_offsets(id, &offsets)
+        .await
+        .map_err(|error| reset::alter_failed(error, &offsets))?;
+
+    // A missing group has no topology that lists its internal topics, so only the topics in
+    // `--delete-internal-topic` can be deleted.
+    let topics = match group {
+        Some(group) if options.has("delete-all-internal-topics") => select_internal_topics(group),
+        _ => options
+            .values("delete-internal-topic")
+            .map(str::to_owned)
+            .collect(),
+    };
+    delete_internal_topics(client, id, &topics).await?;
+
+    Ok(offsets)
 }
 
 /// Returns the partitions that the options select. The list is empty with `--from-file`, and if
@@ -344,20 +365,25 @@ async fn delete_groups(client: &Client, options: &Options, groups: &[&str]) -> R
     // Look up the internal topics first, because a deleted group can no longer be described.
     let mut topics = TopicsByGroup::new();
     if options.has("delete-all-internal-topics") {
-        let deletable = groups
-            .iter()
-            .filter(|group| !undeletable.contains_key(**group));
-        for group in deletable {
-            let described = client.describe_streams_group(group).await?;
-            topics.insert(*group, select_internal_topics(&described));
+        for &id in groups {
+            if undeletable.contains_key(id) {
+                continue;
+            }
+
+            let group = client.describe_streams_group(id).await?;
+            let names = select_internal_topics(&group);
+            topics.insert(id, names);
         }
-        topics.retain(|_, names| !names.is_empty());
     }
 
     let results = delete(client, groups, undeletable).await?;
 
-    // A group that could not be deleted keeps its topics.
-    topics.retain(|group, _| results.get(*group).is_some_and(Result::is_ok));
+    // A group that could not be deleted keeps its topics. A group without internal topics is not
+    // mentioned in the report about them.
+    topics.retain(|id, names| {
+        let is_deleted = results.get(*id).is_some_and(Result::is_ok);
+        is_deleted && !names.is_empty()
+    });
     let first_errors = delete_topics_of_groups(client, &topics).await?;
 
     print_deleted("streams", &results);

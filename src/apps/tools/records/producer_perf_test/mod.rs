@@ -47,6 +47,8 @@ const OPTIONS: &str = "\
 const CLIENT_ID: &str = "perf-producer-client";
 /// Default of `--transaction-duration-ms`.
 const TRANSACTION_MS: u64 = 3000;
+/// Default of `--reporting-interval`.
+const REPORTING_MS: u64 = 5000;
 
 /// How many records to write, and how.
 struct Plan {
@@ -56,8 +58,8 @@ struct Plan {
     /// Records per second; negative without a limit.
     throughput: f64,
     reporting_ms: u64,
-    /// Time after which a transaction is committed; `None` without transactions.
-    transaction_duration: Option<Duration>,
+    /// Time after which a transaction is committed, if the producer has a transactional id.
+    transaction_duration: Duration,
     prints_metrics: bool,
 }
 
@@ -69,79 +71,74 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     )?;
 
     let topic = options.required("topic")?;
-    let mut plan = plan(&options)?;
+    let plan = Plan::new(&options)?;
     let payload = Payload::new(&options)?;
-    let config = config(&options)?;
-
-    // The transactional id can also come from a properties file, so this part of the plan has to
-    // wait for the configuration.
-    if config.get("transactional.id").is_some() {
-        let duration_ms = options
-            .number("transaction-duration-ms")?
-            .unwrap_or(TRANSACTION_MS);
-        plan.transaction_duration = Some(Duration::from_millis(duration_ms));
-    }
+    options.warn_deprecated();
+    let config = producer_config(&options)?;
 
     block_on(measure(topic, &config, &plan, payload))
 }
 
-fn plan(options: &Options) -> Result<Plan, Stop> {
-    options.required("num-records")?;
-    options.required("throughput")?;
-    options.exactly_one(&["record-size", "payload-file", "payload-monotonic"])?;
+impl Plan {
+    fn new(options: &Options) -> Result<Self, Stop> {
+        options.required("num-records")?;
+        options.required("throughput")?;
+        options.exactly_one(&["record-size", "payload-file", "payload-monotonic"])?;
 
-    let positive = |name: &str, default: u64| match options.number::<i64>(name)? {
-        Some(number) if number <= 0 => {
-            Err(options.usage(format!("--{name} should be greater than zero.")))
+        let records = required_positive(options, "num-records")?;
+        // A negative warmup counts as none.
+        let warmup: i64 = options.number("warmup-records")?.unwrap_or(0);
+        let warmup = u64::try_from(warmup).unwrap_or(0);
+        if warmup >= records {
+            return Err(options.usage("--warmup-records should be less than --num-records."));
         }
-        number => Ok(number.map_or(default, i64::unsigned_abs)),
-    };
-    // The default is unused, because the option is required. A negative warmup counts as none.
-    let records = positive("num-records", 0)?;
-    let warmup: i64 = options.number("warmup-records")?.unwrap_or(0);
-    let warmup = u64::try_from(warmup).unwrap_or(0);
-    if warmup >= records {
-        return Err(options.usage("--warmup-records should be less than --num-records."));
-    }
 
-    // These two options are read elsewhere. The calls only reject values that are not positive.
-    positive("record-size", 1)?;
-    positive("transaction-duration-ms", TRANSACTION_MS)?;
-    Ok(Plan {
-        records,
-        warmup,
-        throughput: options.number("throughput")?.unwrap_or(-1.0),
-        reporting_ms: positive("reporting-interval", 5000)?,
-        transaction_duration: None,
-        prints_metrics: options.has("print-metrics"),
-    })
+        // `Payload` uses the record size, but does not reject a size of zero.
+        optional_positive(options, "record-size")?;
+
+        let transaction_ms = optional_positive(options, "transaction-duration-ms")?;
+        let throughput = options.required_number("throughput")?;
+        let reporting_ms = optional_positive(options, "reporting-interval")?;
+        Ok(Self {
+            records,
+            warmup,
+            throughput,
+            reporting_ms: reporting_ms.unwrap_or(REPORTING_MS),
+            transaction_duration: Duration::from_millis(transaction_ms.unwrap_or(TRANSACTION_MS)),
+            prints_metrics: options.has("print-metrics"),
+        })
+    }
 }
 
-/// Reads the configuration of the producer.
-///
-/// One `--command-property` can be followed by several properties, as in `--command-property a=1
-/// b=2`. The parser takes only `a=1` as the value, and leaves `b=2` in `options.rest`.
-fn config(options: &Options) -> Result<ClientConfig, Stop> {
-    options.warn_deprecated();
+/// Returns the value of an option that must be greater than zero.
+fn required_positive(options: &Options, name: &str) -> Result<u64, Stop> {
+    let number: i64 = options.required_number(name)?;
+    if number <= 0 {
+        return Err(options.usage(format!("--{name} should be greater than zero.")));
+    }
+    Ok(number.unsigned_abs())
+}
 
-    let given = options
-        .values(COMMAND_PROPERTY)
-        .chain(options.rest.iter().map(String::as_str));
-    let property = |given: &str| match given.split_once('=') {
-        Some((key, value)) => Ok((key.to_owned(), value.to_owned())),
-        None => Err(options.usage(format!("Invalid property: {given}"))),
-    };
-    let mut overrides: Vec<_> = given.map(property).collect::<Result<_, _>>()?;
+/// Like [`required_positive`], but returns `None` if the option is omitted.
+fn optional_positive(options: &Options, name: &str) -> Result<Option<u64>, Stop> {
+    if options.value(name).is_none() {
+        return Ok(None);
+    }
+    required_positive(options, name).map(Some)
+}
 
-    let mut set = |key: &str, value: &str| overrides.push((key.to_owned(), value.to_owned()));
+/// Builds the producer configuration. Dedicated options override `--command-property`, which
+/// overrides the configuration file.
+fn producer_config(options: &Options) -> Result<ClientConfig, Stop> {
+    let mut overrides = command_properties(options)?;
     if let Some(servers) = options.value(BOOTSTRAP_SERVER) {
-        set("bootstrap.servers", servers);
+        overrides.push(("bootstrap.servers".to_owned(), servers.to_owned()));
     }
     if let Some(id) = options.value("transactional-id") {
-        set("transactional.id", id);
+        overrides.push(("transactional.id".to_owned(), id.to_owned()));
     }
 
-    // `--transaction-duration-ms` alone also enables transactions.
+    // `--transaction-duration-ms` alone also enables transactions, with a random id.
     let random_id = format!("performance-producer-{}", uuid_to_string(Uuid::new_v4()));
     let mut defaults = vec![("client.id", CLIENT_ID)];
     if options.has("transaction-duration-ms") {
@@ -150,6 +147,24 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
     load(options.value(COMMAND_CONFIG), overrides, &defaults)
 }
 
+/// Returns the keys and values of `--command-property`.
+///
+/// One option can be followed by several properties, as in `--command-property a=1 b=2`. The parser
+/// takes only `a=1` as the value, and leaves `b=2` in `options.rest`.
+fn command_properties(options: &Options) -> Result<Vec<(String, String)>, Stop> {
+    let further_properties = options.rest.iter().map(String::as_str);
+
+    let mut properties = Vec::new();
+    for property in options.values(COMMAND_PROPERTY).chain(further_properties) {
+        let Some((key, value)) = property.split_once('=') else {
+            return Err(options.usage(format!("Invalid property: {property}")));
+        };
+        properties.push((key.to_owned(), value.to_owned()));
+    }
+    Ok(properties)
+}
+
+/// Writes the records of the plan, and prints the statistics.
 async fn measure(
     topic: &str,
     config: &ClientConfig,
@@ -169,6 +184,7 @@ async fn measure(
             plan.warmup
         );
     }
+
     let measurements = Arc::new(Measurements::new(
         plan.records,
         plan.warmup,
@@ -180,10 +196,19 @@ async fn measure(
         Err(error) => callback_measurements.fail(batch.contexts.len(), error),
     };
     let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
-    let topic = producer.topic(topic).await?;
+    let writer = producer.topic(topic).await?;
+    let is_transactional = config.get("transactional.id").is_some();
 
     measurements.start();
-    send_records(&producer, &topic, plan, &mut payload, &measurements).await?;
+    send_records(
+        &producer,
+        &writer,
+        plan,
+        is_transactional,
+        &mut payload,
+        &measurements,
+    )
+    .await?;
     producer.flush().await;
 
     measurements.print_total();
@@ -193,18 +218,20 @@ async fn measure(
     Ok(())
 }
 
-/// Sends the records of the plan at its rate, in transactions if it has a transaction duration.
+/// Sends the records of the plan at its rate. A transactional producer begins a transaction before
+/// a record if none is open, and commits it once the transaction duration has passed.
 async fn send_records(
     producer: &Producer<Sent>,
-    topic: &TopicWriter<Sent>,
+    writer: &TopicWriter<Sent>,
     plan: &Plan,
+    is_transactional: bool,
     payload: &mut Payload,
     measurements: &Measurements,
 ) -> Result<(), Stop> {
     let mut throttle = Throttle::new(plan.throughput);
     let mut transaction_start: Option<Instant> = None;
     for number in 0..plan.records {
-        if plan.transaction_duration.is_some() && transaction_start.is_none() {
+        if is_transactional && transaction_start.is_none() {
             producer.begin()?;
             transaction_start = Some(Instant::now());
         }
@@ -218,11 +245,10 @@ async fn send_records(
         };
         let is_steady = number >= plan.warmup;
         let sent = measurements.note_send(value.len(), is_steady);
-        topic.send(record, sent).await;
+        writer.send(record, sent).await;
 
         if let Some(start) = transaction_start
-            && let Some(duration) = plan.transaction_duration
-            && start.elapsed() >= duration
+            && start.elapsed() >= plan.transaction_duration
         {
             producer.commit().await?;
             transaction_start = None;

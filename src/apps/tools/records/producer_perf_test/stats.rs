@@ -38,9 +38,9 @@ pub struct Measurements {
 
 impl Measurements {
     pub fn new(records: u64, warmup: u64, reporting_ms: u64) -> Self {
-        let all = Stats::new(Phase::AllReporting, records, reporting_ms);
+        let all = Stats::new(Scope::AllRecords, records, reporting_ms);
         let steady =
-            (warmup > 0).then(|| Stats::new(Phase::SteadyWaiting, records - warmup, reporting_ms));
+            (warmup > 0).then(|| Stats::new(Scope::SteadyState, records - warmup, reporting_ms));
 
         Self {
             start: OnceLock::new(),
@@ -66,9 +66,10 @@ impl Measurements {
         let at_ms = self.now_ms();
         if is_steady && let Some(steady) = &self.steady {
             let mut steady = steady.lock();
-            if steady.phase == Phase::SteadyWaiting {
+            let is_first_steady_record = !steady.prints_progress;
+            if is_first_steady_record {
                 steady.start_steady_state(at_ms);
-                self.all.lock().phase = Phase::AllSilent;
+                self.all.lock().prints_progress = false;
             }
         }
 
@@ -176,22 +177,19 @@ struct Rates {
     average_latency_ms: f64,
 }
 
-/// Which records a [`Stats`] covers, and whether it prints the progress lines. The first record
-/// after the warmup advances both statistics to their second phase.
+/// Which records a [`Stats`] covers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    /// All records, during the warmup or in a test without one.
-    AllReporting,
-    /// All records, while the steady-state statistics print the progress.
-    AllSilent,
-    /// The steady state, before its first record.
-    SteadyWaiting,
-    /// The steady state, from its first record on.
-    SteadyReporting,
+enum Scope {
+    AllRecords,
+    SteadyState,
 }
 
 /// Statistics of all records, or of those after the warmup.
 struct Stats {
+    scope: Scope,
+    /// The statistics of all records print the progress lines until the warmup ends. The
+    /// steady-state statistics print them from then on.
+    prints_progress: bool,
     total: Sums,
     /// Totals since the last progress line.
     window: Sums,
@@ -199,26 +197,24 @@ struct Stats {
     latencies: Vec<u32>,
     records_per_sample: u64,
     reporting_ms: u64,
-    phase: Phase,
 }
 
 impl Stats {
-    fn new(phase: Phase, records: u64, reporting_ms: u64) -> Self {
+    fn new(scope: Scope, records: u64, reporting_ms: u64) -> Self {
         Self {
+            scope,
+            prints_progress: scope == Scope::AllRecords,
             total: Sums::default(),
             window: Sums::default(),
             latencies: Vec::new(),
-            // 1 for up to `SAMPLES_MAX` records, and proportionally more above that. The division
-            // rounds down, so almost twice `SAMPLES_MAX` latencies may be kept. The lower bound
-            // avoids a division by zero.
-            records_per_sample: records / records.clamp(1, SAMPLES_MAX),
+            // The division rounds down, so almost twice `SAMPLES_MAX` latencies may be kept.
+            records_per_sample: (records / SAMPLES_MAX).max(1),
             reporting_ms,
-            phase,
         }
     }
 
     fn start_steady_state(&mut self, now_ms: u64) {
-        self.phase = Phase::SteadyReporting;
+        self.prints_progress = true;
         self.total.start_ms = now_ms;
         self.window.start_ms = now_ms;
     }
@@ -226,11 +222,7 @@ impl Stats {
     /// Counts an acknowledged record, and ends the window if the reporting interval has passed.
     fn add(&mut self, sent: &Sent, now_ms: u64) {
         let latency_ms = (now_ms as u32).wrapping_sub(sent.at_ms);
-        if self
-            .total
-            .count
-            .is_multiple_of(self.records_per_sample.max(1))
-        {
+        if self.total.count.is_multiple_of(self.records_per_sample) {
             self.latencies.push(latency_ms);
         }
         self.total.add(latency_ms, sent.bytes);
@@ -242,13 +234,13 @@ impl Stats {
         }
     }
 
-    /// Prints the progress line, if these statistics report, and starts the next window.
+    /// Prints the progress line, if it is the turn of these statistics, and starts the next window.
     fn end_window(&mut self, now_ms: u64) {
         let is_first_window = self.total.count == self.window.count;
-        if self.phase == Phase::SteadyReporting && is_first_window {
+        if self.scope == Scope::SteadyState && is_first_window {
             println!("In steady state.");
         }
-        if self.phase != Phase::AllSilent {
+        if self.prints_progress {
             self.print_window(now_ms);
         }
 
@@ -279,9 +271,9 @@ impl Stats {
             samples.get(index).copied().unwrap_or(0)
         };
 
-        let label = match self.phase {
-            Phase::AllReporting | Phase::AllSilent => "",
-            Phase::SteadyWaiting | Phase::SteadyReporting => " steady state",
+        let label = match self.scope {
+            Scope::AllRecords => "",
+            Scope::SteadyState => " steady state",
         };
         let rates = self.total.rates(now_ms);
         println!(
