@@ -160,41 +160,14 @@ impl Connection {
     ) -> Self {
         let (sender, requests) = mpsc::channel(IN_FLIGHT_MAX);
         let close_error = Arc::new(OnceLock::new());
-        let task_close_error = close_error.clone();
-
-        let task = tokio::spawn(async move {
-            let (reader, writer) = tokio::io::split(stream);
-            let (pending, others) = mpsc::channel(IN_FLIGHT_MAX);
-            let mut in_flight = InFlight {
-                oldest: None,
-                others,
-            };
-
-            let writing = write_requests(writer, requests, pending, &progress);
-            let reading = read_responses(
-                reader,
-                &mut in_flight,
-                response_bytes_max,
-                &memory,
-                &progress,
-            );
-
-            // Dropping `in_flight` or `writing` notifies the waiting callers. The error is set
-            // before that, so they can read it.
-            let reading = async {
-                if let Err(error) = reading.await {
-                    tracing::debug!(%error, "connection to node closed");
-                    let _ = task_close_error.set(error);
-                }
-            };
-
-            // When either the reader or the writer ends, the other is cancelled and the stream is
-            // closed.
-            tokio::select! {
-                _ = writing => {}
-                () = reading => {}
-            }
-        });
+        let task = tokio::spawn(run_connection(
+            stream,
+            requests,
+            response_bytes_max,
+            memory,
+            progress,
+            close_error.clone(),
+        ));
 
         Self {
             requests: sender,
@@ -258,6 +231,48 @@ impl Drop for Connection {
     }
 }
 
+/// The task of a connection. It runs the writer and the reader until one of them ends, and then
+/// closes the stream.
+async fn run_connection(
+    stream: Stream,
+    requests: mpsc::Receiver<RequestFrame>,
+    response_bytes_max: usize,
+    memory: Memory,
+    progress: Arc<FrameProgress>,
+    close_error: Arc<OnceLock<io::Error>>,
+) {
+    let (reader, writer) = tokio::io::split(stream);
+    let (pending_sender, pending_receiver) = mpsc::channel(IN_FLIGHT_MAX);
+    let mut in_flight = InFlight {
+        oldest: None,
+        others: pending_receiver,
+    };
+
+    let writing = write_requests(writer, requests, pending_sender, &progress);
+    let reading = async {
+        let result = read_responses(
+            reader,
+            &mut in_flight,
+            response_bytes_max,
+            &memory,
+            &progress,
+        )
+        .await;
+
+        // The waiting callers wake up when `in_flight` or `writing` is dropped. The error is stored
+        // here, before that happens, so that they can read it.
+        if let Err(error) = result {
+            tracing::debug!(%error, "connection to node closed");
+            let _ = close_error.set(error);
+        }
+    };
+
+    tokio::select! {
+        _ = writing => {}
+        () = reading => {}
+    }
+}
+
 /// Writes the requests in order, and passes each one that has a response to the reader through
 /// `pending`.
 async fn write_requests(
@@ -296,8 +311,8 @@ async fn write_frame(
     mut frame: Bytes,
     progress: &FrameProgress,
 ) -> io::Result<()> {
-    // The first write is no progress, because the socket buffer also accepts it while the other
-    // node hangs.
+    // The first write does not count as progress, because the socket buffer also accepts it while
+    // the other node hangs.
     writer.write_buf(&mut frame).await?;
 
     while !frame.is_empty() {
@@ -410,8 +425,8 @@ async fn read_frame(
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
 
-        // The last read is no progress. Otherwise, every small response would extend the deadlines
-        // of the requests behind it.
+        // The last read does not count as progress. Otherwise, every small response would extend
+        // the deadlines of the requests behind it.
         if frame.len() < size {
             progress.record();
             progress.received.notify_waiters();

@@ -94,14 +94,15 @@ impl Peer {
     }
 
     /// Sends a request for the metadata log. `limit` must be longer than `max_wait_ms`.
+    ///
+    /// The host name may resolve to several controllers, or to the wrong one. If the response
+    /// suggests that, the connection is replaced, which resolves the name again.
     pub async fn fetch(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
         let fetched = self.fetch_without_session(fetch, limit).await?;
 
-        // The host name may resolve to several controllers, or to the wrong one, and a new
-        // connection resolves it again. A voter starts an election after a short time without a
-        // successful fetch, so the connection is replaced at the first error of a partition.
-        // FENCED_LEADER_EPOCH is exempt, because it only shows that this replica's epoch is
-        // outdated.
+        // An error of a partition replaces the connection at once, because a voter starts an
+        // election after a short time without a successful fetch. FENCED_LEADER_EPOCH is exempt,
+        // because it only shows that this replica's epoch is outdated.
         let is_from_leader = fetched.partitions.iter().all(|partition| {
             matches!(
                 partition.error,
@@ -112,8 +113,8 @@ impl Peer {
             self.reconnect();
         }
 
-        // This also covers errors of the whole response. It replaces the connection once all
-        // responses have indicated the wrong node for a second.
+        // An error of the whole response follows the rule for all requests, which replaces the
+        // connection only if such errors persist.
         self.reconnect_if_misrouted(fetched.errors());
 
         Ok(fetched)

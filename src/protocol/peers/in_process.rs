@@ -34,9 +34,9 @@ pub struct InProcess {
     versions: OnceCell<NodeApiVersions>,
     /// End of the throttle time of the last response.
     muted_until: Mutex<Instant>,
-    /// One permit, so that a producer never has two appended batches without a response. A producer
-    /// snapshot has only the last batch of each producer, so a broker that has loaded it would
-    /// reject the retry of the first batch (decision 3).
+    /// Lets only one Produce request run at a time (decision 3). A producer snapshot keeps only the
+    /// last batch of each producer. If two batches were appended without a response, a broker that
+    /// has loaded the snapshot would reject the retry of the first one.
     produce_turn: Semaphore,
     memory: Memory,
 }
@@ -138,9 +138,11 @@ impl InProcess {
         };
         let response = self.service.call(&self.connection, frame).ready().await;
 
-        // `Mute(0)` only waits for the response to be written to a socket, which does not apply
-        // here.
-        if let Next::Mute(throttle_ms @ 1..) = response.then {
+        // A throttle time delays the next call. Without one, a muted connection only waits for its
+        // socket, which does not exist here.
+        if let Next::Mute(throttle_ms) = response.then
+            && throttle_ms > 0
+        {
             *self.muted_until.lock() = Instant::now() + Duration::from_millis(throttle_ms);
         }
         let body = match (response.body, response.then) {

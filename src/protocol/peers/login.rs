@@ -296,7 +296,7 @@ impl Login<'_> {
         request: &C,
     ) -> Result<C::Response, LoginError> {
         self.peer
-            .call_on(self.connected, version_max, request, self.deadline)
+            .call_during_login(self.connected, version_max, request, self.deadline)
             .await
             .map_err(|error| LoginError::Request(Box::new(error)))
     }

@@ -197,6 +197,7 @@ impl Peer {
 
     /// Creates a client that never connects, and passes its requests to `transport`.
     pub(super) fn through(transport: Arc<dyn Transport>, broker_id: i32, address: Address) -> Self {
+        // The settings apply only to connections, so these are placeholders.
         let unused = PeerSettings {
             client_id: String::new(),
             security: Arc::new(Security::none("")),
@@ -216,7 +217,10 @@ impl Peer {
     pub fn address(&self) -> &Address {
         &self.address
     }
+}
 
+/// Sending requests.
+impl Peer {
     /// Sends a request in the newest version that both nodes support. `limit` includes the time for
     /// connecting, and starts again whenever a part of a large frame is transferred. When it
     /// expires, the connection is closed, because later responses would be delayed too. This also
@@ -240,6 +244,92 @@ impl Peer {
         let request = UntypedRequest::new(version_max, request);
         let (version, body) = self.call_untyped(request, limit).await?;
         self.decode::<C>(version, body)
+    }
+
+    /// Like [`Self::call`], but returns the version and the body of the response.
+    pub async fn call_untyped(
+        &self,
+        request: UntypedRequest<'_>,
+        limit: Duration,
+    ) -> Result<(i16, Bytes), PeerError> {
+        if let Some((broker_id, transport)) = &self.transport {
+            return transport
+                .call(*broker_id, &self.address, request, limit)
+                .await;
+        }
+
+        let deadline = Deadline::after(limit);
+        let connected = timeout_at(deadline.at, self.get_or_connect())
+            .await
+            .map_err(|_| PeerError::Connect {
+                address: self.address.clone(),
+                source: ErrorKind::TimedOut.into(),
+            })??;
+
+        self.call_untyped_on(&connected, request, deadline).await
+    }
+
+    /// Selects the version that this connection supports, and sends the request on it.
+    async fn call_untyped_on(
+        &self,
+        connected: &Connected,
+        request: UntypedRequest<'_>,
+        deadline: Deadline,
+    ) -> Result<(i16, Bytes), PeerError> {
+        let version = request.version(&connected.versions, &self.address)?;
+        let body = self
+            .exchange(&connected.connection, version, request, deadline)
+            .await?;
+        Ok((version, body))
+    }
+
+    /// Like [`Self::call_up_to`], on a connection whose login is still in progress.
+    pub(super) async fn call_during_login<C: PeerRequest>(
+        &self,
+        connected: &Connected,
+        version_max: i16,
+        request: &C,
+        deadline: Instant,
+    ) -> Result<C::Response, PeerError> {
+        let request = UntypedRequest::new(version_max, request);
+        let deadline = Deadline::after(deadline.saturating_duration_since(Instant::now()));
+
+        let (version, body) = self.call_untyped_on(connected, request, deadline).await?;
+        self.decode::<C>(version, body)
+    }
+
+    /// Sends a request and returns the body of the response. Closes the connection if the response
+    /// is overdue.
+    async fn exchange(
+        &self,
+        connection: &Connection,
+        version: i16,
+        request: UntypedRequest<'_>,
+        deadline: Deadline,
+    ) -> Result<Bytes, PeerError> {
+        let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed);
+        let frame = self
+            .frame(version, correlation_id, request)
+            .map_err(|source| self.wire_error(source))?;
+        if let Some(traffic) = &self.traffic {
+            traffic.sent(frame.len());
+        }
+
+        let call = connection.call(correlation_id, frame.freeze(), deadline);
+        let Some(response_if_open) = self.progress.within(deadline, call).await else {
+            connection.close();
+            return Err(self.timed_out());
+        };
+        let Some(mut response) = response_if_open else {
+            return Err(self.disconnected(connection));
+        };
+
+        if let Some(traffic) = &self.traffic {
+            traffic.received(SIZE_BYTES + response.len());
+        }
+        ResponseHeader::read(request.key(), version, &mut response)
+            .map_err(|source| self.wire_error(source))?;
+        Ok(response)
     }
 
     /// Sends a request to which the node does not respond, such as Produce with `acks=0`.
@@ -295,170 +385,6 @@ impl Peer {
         }
     }
 
-    /// Closes the connection. Calls that wait for a response fail, and the next call connects
-    /// again. Returns whether there was a connection.
-    pub fn disconnect(&self) -> bool {
-        let Some(connected) = self.take_connection() else {
-            return false;
-        };
-        connected.connection.close();
-        true
-    }
-
-    /// Makes the next request open a new connection. Requests in flight still receive their
-    /// responses.
-    pub(super) fn reconnect(&self) {
-        self.take_connection();
-    }
-
-    /// Removes the current connection, so that the next request connects without a backoff.
-    fn take_connection(&self) -> Option<Arc<Connected>> {
-        // If the lock is held, a connection is still being opened and there is none to take.
-        let mut slot = self.slot.try_lock().ok()?;
-        let connected = slot.connected.take()?;
-        slot.retry_at = Instant::now();
-        Some(connected)
-    }
-
-    /// Replaces the connection if it seems to lead to the wrong node, for example because of a
-    /// stale DNS record. `errors` are the error codes of a response, including those that indicate
-    /// success.
-    pub fn reconnect_if_misrouted(&self, errors: impl IntoIterator<Item = ErrorCode>) {
-        // A single success or other error shows that this is the intended node. A response without
-        // any error code is no evidence of a wrong node either.
-        let mut errors = errors.into_iter().peekable();
-        let is_misrouted =
-            errors.peek().is_some() && errors.all(|error| MISROUTED.contains(&error));
-
-        let mut misrouted_since = self.misrouted_since.lock();
-        if !is_misrouted {
-            *misrouted_since = None;
-            return;
-        }
-
-        let since = misrouted_since.get_or_insert_with(Instant::now);
-        if since.elapsed() >= MISROUTED_MAX {
-            self.reconnect();
-        }
-    }
-
-    /// Calls [`Self::reconnect_if_misrouted`], and logs errors that indicate a misconfigured node,
-    /// such as failed authorization.
-    pub(super) fn check_errors(&self, errors: impl IntoIterator<Item = ErrorCode> + Clone) {
-        let rejection = errors
-            .clone()
-            .into_iter()
-            .find(|error| REJECTIONS.contains(error));
-        match rejection {
-            Some(error) => self.log_failure("another node rejected a request", &explain(error)),
-            None => self.failures.clear(),
-        }
-
-        self.reconnect_if_misrouted(errors);
-    }
-
-    /// Logs a failed request, as a warning if its cause differs from that of the previous request.
-    pub fn log_failure(&self, message: &str, error: &dyn Display) {
-        self.failures.report(message, &self.address, error);
-    }
-
-    /// Opens a connection for the next request if there is none. Returns whether there is a
-    /// connection.
-    pub(super) async fn connect_if_needed(&self) -> bool {
-        match self.get_or_connect().await {
-            Ok(_) => true,
-            Err(error) => {
-                tracing::debug!(%error, "failed to connect to node");
-                false
-            }
-        }
-    }
-
-    /// Like [`Self::call_up_to`], on a connection whose login is still in progress.
-    pub(super) async fn call_on<C: PeerRequest>(
-        &self,
-        connected: &Connected,
-        version_max: i16,
-        request: &C,
-        deadline: Instant,
-    ) -> Result<C::Response, PeerError> {
-        let request = UntypedRequest::new(version_max, request);
-        let deadline = Deadline::after(deadline.saturating_duration_since(Instant::now()));
-
-        let (version, body) = self.call_untyped_on(connected, request, deadline).await?;
-        self.decode::<C>(version, body)
-    }
-
-    /// Like [`Self::call`], but returns the version and the body of the response.
-    pub async fn call_untyped(
-        &self,
-        request: UntypedRequest<'_>,
-        limit: Duration,
-    ) -> Result<(i16, Bytes), PeerError> {
-        if let Some((broker_id, transport)) = &self.transport {
-            return transport
-                .call(*broker_id, &self.address, request, limit)
-                .await;
-        }
-
-        let deadline = Deadline::after(limit);
-        let connected = timeout_at(deadline.at, self.get_or_connect())
-            .await
-            .map_err(|_| PeerError::Connect {
-                address: self.address.clone(),
-                source: ErrorKind::TimedOut.into(),
-            })??;
-
-        self.call_untyped_on(&connected, request, deadline).await
-    }
-
-    async fn call_untyped_on(
-        &self,
-        connected: &Connected,
-        request: UntypedRequest<'_>,
-        deadline: Deadline,
-    ) -> Result<(i16, Bytes), PeerError> {
-        let version = request.version(&connected.versions, &self.address)?;
-        let body = self
-            .exchange(&connected.connection, version, request, deadline)
-            .await?;
-        Ok((version, body))
-    }
-
-    /// Sends a request and returns the body of the response. Closes the connection if the response
-    /// is overdue.
-    async fn exchange(
-        &self,
-        connection: &Connection,
-        version: i16,
-        request: UntypedRequest<'_>,
-        deadline: Deadline,
-    ) -> Result<Bytes, PeerError> {
-        let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed);
-        let frame = self
-            .frame(version, correlation_id, request)
-            .map_err(|source| self.wire_error(source))?;
-        if let Some(traffic) = &self.traffic {
-            traffic.sent(frame.len());
-        }
-
-        let call = connection.call(correlation_id, frame.freeze(), deadline);
-        let Some(response) = self.progress.within(deadline, call).await else {
-            connection.close();
-            return Err(self.timed_out());
-        };
-        let Some(mut response) = response else {
-            return Err(self.disconnected(connection));
-        };
-
-        if let Some(traffic) = &self.traffic {
-            traffic.received(SIZE_BYTES + response.len());
-        }
-        ResponseHeader::read(request.key(), version, &mut response)
-            .map_err(|source| self.wire_error(source))?;
-        Ok(response)
-    }
-
     fn decode<C: PeerRequest>(&self, version: i16, body: Bytes) -> Result<C::Response, PeerError> {
         peer_call::read_response::<C>(version, body).map_err(|source| self.wire_error(source))
     }
@@ -489,6 +415,21 @@ impl Peer {
             *field = size.to_be_bytes();
         }
         Ok(frame)
+    }
+}
+
+/// Opening a connection.
+impl Peer {
+    /// Opens a connection for the next request if there is none. Returns whether there is a
+    /// connection.
+    pub(super) async fn connect_if_needed(&self) -> bool {
+        match self.get_or_connect().await {
+            Ok(_) => true,
+            Err(error) => {
+                tracing::debug!(%error, "failed to connect to node");
+                false
+            }
+        }
     }
 
     /// Returns the current connection, or makes one attempt to open a new one after the backoff.
@@ -628,7 +569,80 @@ impl Peer {
         }
         Ok(apis)
     }
+}
 
+/// Replacing a connection that has failed or is misrouted.
+impl Peer {
+    /// Closes the connection. Calls that wait for a response fail, and the next call connects
+    /// again. Returns whether there was a connection.
+    pub fn disconnect(&self) -> bool {
+        let Some(connected) = self.take_connection() else {
+            return false;
+        };
+        connected.connection.close();
+        true
+    }
+
+    /// Makes the next request open a new connection. Requests in flight still receive their
+    /// responses.
+    pub(super) fn reconnect(&self) {
+        self.take_connection();
+    }
+
+    /// Removes the current connection, so that the next request connects without a backoff.
+    fn take_connection(&self) -> Option<Arc<Connected>> {
+        // If the lock is held, a connection is still being opened and there is none to take.
+        let mut slot = self.slot.try_lock().ok()?;
+        let connected = slot.connected.take()?;
+        slot.retry_at = Instant::now();
+        Some(connected)
+    }
+
+    /// Replaces the connection if it seems to lead to the wrong node, for example because of a
+    /// stale DNS record. `errors` are the error codes of a response, including those that indicate
+    /// success.
+    pub fn reconnect_if_misrouted(&self, errors: impl IntoIterator<Item = ErrorCode>) {
+        // A single success or other error shows that this is the intended node. A response without
+        // any error code is no evidence of a wrong node either.
+        let mut errors = errors.into_iter().peekable();
+        let is_misrouted =
+            errors.peek().is_some() && errors.all(|error| MISROUTED.contains(&error));
+
+        let mut misrouted_since = self.misrouted_since.lock();
+        if !is_misrouted {
+            *misrouted_since = None;
+            return;
+        }
+
+        let since = misrouted_since.get_or_insert_with(Instant::now);
+        if since.elapsed() >= MISROUTED_MAX {
+            self.reconnect();
+        }
+    }
+
+    /// Calls [`Self::reconnect_if_misrouted`], and logs errors that indicate a misconfigured node,
+    /// such as failed authorization.
+    pub(super) fn check_errors(&self, errors: impl IntoIterator<Item = ErrorCode> + Clone) {
+        let rejection = errors
+            .clone()
+            .into_iter()
+            .find(|error| REJECTIONS.contains(error));
+        match rejection {
+            Some(error) => self.log_failure("another node rejected a request", &explain(error)),
+            None => self.failures.clear(),
+        }
+
+        self.reconnect_if_misrouted(errors);
+    }
+
+    /// Logs a failed request, as a warning if its cause differs from that of the previous request.
+    pub fn log_failure(&self, message: &str, error: &dyn Display) {
+        self.failures.report(message, &self.address, error);
+    }
+}
+
+/// Errors with the address of the other node.
+impl Peer {
     fn unsupported_api(&self, key: i16) -> PeerError {
         PeerError::UnsupportedVersion {
             address: self.address.clone(),

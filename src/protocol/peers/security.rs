@@ -201,7 +201,8 @@ impl Stores {
         Ok(())
     }
 
-    /// Makes `replaced` the fallback, unless no node has accepted it yet.
+    /// Makes `replaced` the fallback, unless there already is one and no node has accepted
+    /// `replaced`.
     fn keep_as_fallback(&self, replaced: &ClientIdentity) {
         let mut fallback = self.fallback.lock();
 

@@ -38,6 +38,13 @@ const FRAME_BYTES_MAX: u32 = 256 << 20;
 /// Size of the id and the operation at the start of a request.
 const REQUEST_HEADER_BYTES: u32 = 8;
 
+/// The realm of DIGEST-MD5, which is fixed in ZooKeeper.
+const DIGEST_REALM: &str = "zk-sasl-md5";
+/// The number of uses of the server's nonce, which is used only once.
+const DIGEST_NONCE_COUNT: &str = "00000001";
+/// Selects authentication without integrity protection or encryption.
+const DIGEST_PROTECTION: &str = "auth";
+
 // Operations.
 const CLOSE_SESSION: i32 = -11;
 const CREATE: i32 = 1;
@@ -451,43 +458,60 @@ async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Result<Bytes> {
     timeout(READ_TIMEOUT, read).await.map_err(io::Error::from)?
 }
 
-/// DIGEST-MD5 (RFC 2831), with the fixed realm and service of ZooKeeper.
+/// Logs in with DIGEST-MD5 (RFC 2831). The server sends a nonce, the client answers with its own
+/// nonce and a proof that it knows the password, and the server confirms with a proof of its own.
 async fn digest_login(session: &mut ZooKeeper, user: &User) -> Result<(), LoginError> {
-    const REALM: &str = "zk-sasl-md5";
-
     let challenge = session.send_sasl(&[]).await?;
     let challenge = String::from_utf8_lossy(&challenge);
-    let nonce = challenge
+    let server_nonce = challenge
         .split(',')
         .find_map(|part| part.strip_prefix("nonce=\"")?.strip_suffix('"'))
         .ok_or_else(|| io::Error::other("the server does not offer DIGEST-MD5"))?;
-    let own_nonce = Uuid::new_v4().simple();
+    let client_nonce = Uuid::new_v4().simple().to_string();
 
-    // The RFC calls the key HEX(H(A1)), and the request HEX(H(A2)). `00000001` counts the uses of
-    // the server's nonce, and `auth` selects authentication without integrity protection or
-    // encryption.
-    let credentials = [&user.name, REALM, &user.password].map(latin1_if_possible);
-    let secret = Md5::digest(credentials.join(&b':'));
-    let nonces = format!(":{nonce}:{own_nonce}");
-    let key = md5_hex(&[&secret[..], nonces.as_bytes()].concat());
-    let proof = |method: &str| {
-        let request = md5_hex(format!("{method}:zookeeper/{REALM}").as_bytes());
-        md5_hex(format!("{key}:{nonce}:00000001:{own_nonce}:auth:{request}").as_bytes())
-    };
-
-    let response = format!(
-        "charset=utf-8,username={:?},realm=\"{REALM}\",nonce=\"{nonce}\",nc=00000001,cnonce=\"\
-         {own_nonce}\",digest-uri=\"zookeeper/{REALM}\",response={},qop=auth",
-        user.name,
-        proof("AUTHENTICATE")
-    );
+    let client_proof = digest_proof(user, server_nonce, &client_nonce, "AUTHENTICATE");
+    let fields = [
+        "charset=utf-8".to_owned(),
+        format!("username={:?}", user.name),
+        format!("realm=\"{DIGEST_REALM}\""),
+        format!("nonce=\"{server_nonce}\""),
+        format!("nc={DIGEST_NONCE_COUNT}"),
+        format!("cnonce=\"{client_nonce}\""),
+        format!("digest-uri=\"zookeeper/{DIGEST_REALM}\""),
+        format!("response={client_proof}"),
+        format!("qop={DIGEST_PROTECTION}"),
+    ];
+    let response = fields.join(",");
     let confirmation = session.send_sasl(response.as_bytes()).await?;
 
-    // The server proves that it knows the password too, with an empty method.
-    if confirmation != format!("rspauth={}", proof("")) {
+    // The proof of the server differs only by its empty method.
+    let server_proof = digest_proof(user, server_nonce, &client_nonce, "");
+    if confirmation != format!("rspauth={server_proof}") {
         return Err(io::Error::other("the server has rejected the password").into());
     }
     Ok(())
+}
+
+/// Computes the `response-value` of RFC 2831, section 2.1.2.1, which defines the names A1 and A2.
+fn digest_proof(user: &User, server_nonce: &str, client_nonce: &str, method: &str) -> String {
+    // A1 binds the password to both nonces.
+    let credentials = [&user.name, DIGEST_REALM, &user.password].map(latin1_if_possible);
+    let credentials_hash = Md5::digest(credentials.join(&b':'));
+    let nonces = format!(":{server_nonce}:{client_nonce}");
+    let a1_hash = md5_hex(&[&credentials_hash[..], nonces.as_bytes()].concat());
+
+    // A2 names the method and the service.
+    let a2_hash = md5_hex(format!("{method}:zookeeper/{DIGEST_REALM}").as_bytes());
+
+    let parts = [
+        a1_hash.as_str(),
+        server_nonce,
+        DIGEST_NONCE_COUNT,
+        client_nonce,
+        DIGEST_PROTECTION,
+        a2_hash.as_str(),
+    ];
+    md5_hex(parts.join(":").as_bytes())
 }
 
 fn md5_hex(bytes: &[u8]) -> String {

@@ -25,13 +25,16 @@ import subprocess
 import sys
 import tempfile
 import zipfile
+from typing import NamedTuple
 
 HERE = pathlib.Path(__file__).resolve().parent
 TABLES = "schema/tables"
 MESSAGES = "messages/generated"
 
 KEYS_PER_TABLE = 20
+# The last version of an open range such as "3+", which is the largest int16.
 MAX = 32767
+# The size in bytes of each type of the schemas that has a fixed size.
 WIDTHS = {
     "bool": 1,
     "int8": 1,
@@ -43,25 +46,50 @@ WIDTHS = {
     "float64": 8,
     "uuid": 16,
 }
+# The Rust type for each primitive type of the schemas.
 RUST = {
     "bool": "bool",
+    "int8": "i8",
+    "int16": "i16",
+    "uint16": "u16",
+    "int32": "i32",
+    "uint32": "u32",
+    "int64": "i64",
     "float64": "f64",
     "uuid": "Uuid",
     "string": "String",
     "bytes": "Bytes",
     "records": "Bytes",
 }
-RUST |= {name: name.replace("int", "i").replace("ui", "u") for name in WIDTHS if "int" in name}
 
 # The APIs of the share coordinator have common code, so all of them are generated, even if
 # kafka-protocol has some.
-ALWAYS = re.compile("ShareGroupState")
-# Structs that are the same in several messages, with the module and name of the type that is used
-# for all of them.
+ALWAYS_GENERATED = re.compile("ShareGroupState")
+
+
+class SharedType(NamedTuple):
+    """A Rust type that several messages use."""
+
+    path: str
+    name: str
+
+    @property
+    def module(self):
+        return self.path.rpartition("::")[2]
+
+
+class CrateMessage(NamedTuple):
+    """What the crate kafka-protocol supports of a message."""
+
+    last_version: int
+    field_names: set
+
+
+# Structs that are the same in several messages, by their name in the schemas.
 SHARED = {
-    "StateBatch": ("ottla_base::share", "StateBatch"),
-    "AcknowledgeTopic": ("super::share_fetch", "FetchTopic"),
-    "TaskIds": ("super::streams_group_heartbeat", "TaskIds"),
+    "StateBatch": SharedType("ottla_base::share", "StateBatch"),
+    "AcknowledgeTopic": SharedType("super::share_fetch", "FetchTopic"),
+    "TaskIds": SharedType("super::streams_group_heartbeat", "TaskIds"),
 }
 # Tagged fields that only Ottla knows. Apache Kafka ignores them. The tag is `activity::TAG`.
 PRIVATE_FIELDS = {
@@ -92,12 +120,8 @@ def main():
     with tempfile.TemporaryDirectory() as root:
         generate(arguments.jar, pathlib.Path(root))
         for folder in (TABLES, MESSAGES):
-            if (
-                subprocess.run(
-                    ["diff", "-ru", HERE / folder, f"{root}/{folder}"], check=False
-                ).returncode
-                != 0
-            ):
+            diff = subprocess.run(["diff", "-ru", HERE / folder, f"{root}/{folder}"], check=False)
+            if diff.returncode != 0:
                 sys.exit(
                     f"src/protocol/wire/{folder} is not current; run this script without --check"
                 )
@@ -110,9 +134,12 @@ def generate(jar, root):
         for name in jar.namelist()
         if re.search("(Request|Response).json$", name)
     ]
-    schemas = sorted((s for s in schemas if s.versions), key=lambda s: (s.key, s.kind))
+    # The schemas of removed APIs have no versions.
+    schemas = [schema for schema in schemas if schema.versions]
+    schemas.sort(key=lambda schema: (schema.key, schema.kind))
     # A response has the versions of its request, but only the request tells which one is unstable.
-    unstable = {s.key for s in schemas if s.has_unstable_version}
+    unstable = {schema.key for schema in schemas if schema.has_unstable_version}
+
     tables, messages = root / TABLES, root / MESSAGES
     for folder in (tables, messages):
         shutil.rmtree(folder, ignore_errors=True)
@@ -137,11 +164,14 @@ class Schema:
     """The schema of a request or a response."""
 
     def __init__(self, text):
+        # Remove whole comment lines, and then comments that follow a JSON token and white space.
         text = re.sub(r"^\s*//.*$", "", text, flags=re.MULTILINE)
-        schema = json.loads(
-            re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.MULTILINE)
-        )
-        self.name, self.key, self.kind = schema["name"], schema["apiKey"], schema["type"]
+        text = re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.MULTILINE)
+        schema = json.loads(text)
+
+        self.name = schema["name"]
+        self.key = schema["apiKey"]
+        self.kind = schema["type"]  # "request" or "response"
         self.api = self.name.removesuffix("Request").removesuffix("Response")
         self.module = snake_case(self.api)
         self.versions = versions(schema["validVersions"])
@@ -164,27 +194,37 @@ class Schema:
         types.
         """
         element = field["type"].removeprefix("[]")
-        return None if element in RUST else field.get("fields") or self.structs[element]
+        if element in RUST:
+            return None
+        return field.get("fields") or self.structs[element]
 
     def tagged_fields(self, fields):
         """Returns the names of all tagged fields, including those of nested structs."""
-        names = {
-            snake_case(field["name"]) for field in fields if self.range(field, "taggedVersions")
-        }
-        return names.union(*(self.tagged_fields(self.fields_of(field) or []) for field in fields))
+        names = set()
+        for field in fields:
+            if self.range(field, "taggedVersions"):
+                names.add(snake_case(field["name"]))
+            names |= self.tagged_fields(self.fields_of(field) or [])
+        return names
 
-    def encoding(self, version, fields=None):
+    def encoding(self, version):
         """Returns a value that is the same for versions with the same fields and encoding."""
-        present = [f for f in fields or self.fields if version in versions(f["versions"])]
-        return version in self.flexible, [
-            (
-                field["name"],
-                field["type"],
-                version in versions(field.get("nullableVersions")),
-                version in versions(field.get("taggedVersions")),
-                self.fields_of(field) and self.encoding(version, self.fields_of(field)),
-            )
-            for field in present
+        return {
+            "is_flexible": version in self.flexible,
+            "fields": self._field_encodings(self.fields, version),
+        }
+
+    def _field_encodings(self, fields, version):
+        return [
+            {
+                "name": field["name"],
+                "type": field["type"],
+                "is_nullable": version in versions(field.get("nullableVersions")),
+                "is_tagged": version in versions(field.get("taggedVersions")),
+                "fields": self._field_encodings(self.fields_of(field) or [], version),
+            }
+            for field in fields
+            if version in versions(field["versions"])
         ]
 
 
@@ -193,7 +233,9 @@ def versions(text):
     if text in (None, "none"):
         return range(0)
     first, _, last = text.removesuffix("+").partition("-")
-    return range(int(first), (MAX if text.endswith("+") else int(last or first)) + 1)
+    if text.endswith("+"):
+        return range(int(first), MAX + 1)
+    return range(int(first), int(last or first) + 1)
 
 
 def snake_case(name):
@@ -208,38 +250,52 @@ def write(path, text):
 
 
 def write_tables(folder, schemas, release):
-    names = {"request": [], "response": []}
-    for kind, tables in names.items():
-        of_kind = [s for s in schemas if s.kind == kind]
-        for first in range(0, of_kind[-1].key + 1, KEYS_PER_TABLE):
-            tables.append(f"{kind}s_{first:02}")
-            text = "\n".join(
-                table_row(s) for s in of_kind if first <= s.key < first + KEYS_PER_TABLE
-            )
-            kinds = ", ".join(used(["Blob", "Code", "Fixed", "List", "Text"], text))
-            makers = ", ".join(used(["MAX", "field", "new_message", "record", "rows"], text))
-            write(
-                folder / f"{tables[-1]}.rs",
-                f"//! Structure of the {kind}s with API keys {first}-{first + KEYS_PER_TABLE - 1}."
-                f" Written by `generate.py`.\n\nuse crate::schema::Kind::{{{kinds}}};\nuse"
-                f" crate::schema::{{Message, {makers}}};\n\npub const MESSAGES: &[Message] ="
-                f" &[\n{text}\n];\n",
-            )
-    write(
-        folder / "mod.rs",
-        f"//! Structure of all requests and responses of Apache Kafka {release}. Written by"
-        " `generate.py`.\n\n"
-        + "".join(f"mod {name};\n" for tables in names.values() for name in tables)
-        + "\nuse super::Message;\n"
-        + "".join(
-            f"\npub const {kind.upper()}S: &[&[Message]] ="
-            f" &[{', '.join(f'{name}::MESSAGES' for name in tables)}];\n"
-            for kind, tables in names.items()
-        ),
+    """Writes one module for each kind and each range of API keys, and the list of all modules."""
+    modules_by_kind = {"request": [], "response": []}
+    for kind, modules in modules_by_kind.items():
+        of_kind = [schema for schema in schemas if schema.kind == kind]
+        for first_key in range(0, of_kind[-1].key + 1, KEYS_PER_TABLE):
+            module = f"{kind}s_{first_key:02}"
+            keys = range(first_key, first_key + KEYS_PER_TABLE)
+            write(folder / f"{module}.rs", table_module(kind, keys, of_kind))
+            modules.append(module)
+
+    write(folder / "mod.rs", tables_index(modules_by_kind, release))
+
+
+def table_module(kind, keys, schemas):
+    rows = "\n".join(table_row(schema) for schema in schemas if schema.key in keys)
+    kinds = ", ".join(used(["Blob", "Code", "Fixed", "List", "Text"], rows))
+    makers = ", ".join(used(["MAX", "field", "new_message", "record", "rows"], rows))
+    return f"""\
+//! Structure of the {kind}s with API keys {keys[0]}-{keys[-1]}. Written by `generate.py`.
+
+use crate::schema::Kind::{{{kinds}}};
+use crate::schema::{{Message, {makers}}};
+
+pub const MESSAGES: &[Message] = &[
+{rows}
+];
+"""
+
+
+def tables_index(modules_by_kind, release):
+    text = (
+        f"//! Structure of all requests and responses of Apache Kafka {release}."
+        " Written by `generate.py`.\n\n"
     )
+    for modules in modules_by_kind.values():
+        text += "".join(f"mod {module};\n" for module in modules)
+
+    text += "\nuse super::Message;\n"
+    for kind, modules in modules_by_kind.items():
+        tables = ", ".join(f"{module}::MESSAGES" for module in modules)
+        text += f"\npub const {kind.upper()}S: &[&[Message]] = &[{tables}];\n"
+    return text
 
 
 def used(words, text):
+    """Returns the words that occur in the generated text, so that only those are imported."""
     return [word for word in words if re.search(rf"\b{word}\b", text)]
 
 
@@ -264,12 +320,14 @@ def table_field(schema, field):
     else:
         maker = "rows" if field["type"].startswith("[]") else "record"
         out = f"{maker}({head}).of(&[{table_fields(schema, inner)}])"
+
     nullable = schema.range(field, "nullableVersions")
     if nullable:
         # A nullable field is nullable up to its last version, so the table contains only the first
         # nullable version.
         assert nullable[-1] in (MAX, present[-1]), field
         out += f".null_from({nullable[0]})"
+
     tagged = schema.range(field, "taggedVersions")
     if tagged:
         assert tagged == present, field
@@ -292,69 +350,104 @@ def table_kind(type_name, name):
 
 
 def write_messages(folder, schemas, release, unstable):
-    crate, known = kafka_protocol()
-    generated, aliases = [], {"request": [], "response": []}
+    """Writes the messages that the crate kafka-protocol cannot encode in all stable versions.
+
+    Other messages may have newer versions that are encoded like the last one in the crate. Each
+    such version gets an alias, which is an arm of a `match` that maps it to that older version.
+    """
+    crate_version, crate_messages = kafka_protocol()
+    generated = []
+    aliases = {"request": [], "response": []}
     for schema in schemas:
-        last_known, known_fields = known.get(schema.name, (-1, set()))
-        last = schema.versions[-1] - (schema.key in unstable)
-        later = range(last_known + 1, last + 1)
-        same = last_known >= 0 and all(
-            schema.encoding(v) == schema.encoding(last_known) for v in later
-        )
-        # Kafka can add a tagged field without a new version.
-        same = same and schema.tagged_fields(schema.fields) <= known_fields
-        if not same or ALWAYS.search(schema.name):
+        in_crate = crate_messages.get(schema.name)
+        if in_crate is None or ALWAYS_GENERATED.search(schema.name):
             generated.append(schema)
-        else:
-            aliases[schema.kind] += [
-                f"({schema.key}, {v}) => {last_known}, // {schema.api}" for v in later
-            ]
+            continue
+
+        last_stable = schema.versions[-1] - 1 if schema.key in unstable else schema.versions[-1]
+        newer_versions = range(in_crate.last_version + 1, last_stable + 1)
+        if not crate_can_encode(schema, in_crate, newer_versions):
+            generated.append(schema)
+            continue
+
+        for version in newer_versions:
+            arm = f"({schema.key}, {version}) => {in_crate.last_version}, // {schema.api}"
+            aliases[schema.kind].append(arm)
+
     modules = sorted({schema.module for schema in generated})
     for module in modules:
         write_module(folder, module, [schema for schema in generated if schema.module == module])
-    names = {schema.name for schema in generated}
-    write(
-        folder / "mod.rs",
-        f"//! Messages of Apache Kafka {release} that kafka-protocol {crate} lacks or has only in"
-        " older versions. Written by\n//! `generate.py`.\n\n"
-        + "".join(f"pub mod {module};\n" for module in modules)
-        + "\ngenerated_requests! {\n"
-        + "".join(
-            f"    {s.key} {s.module} {s.name} => {response_of(s, names)};\n"
-            for s in generated
-            if s.kind == "request"
-        )
-        + "}\n\ngenerated_responses! {\n"
-        + "".join(f"    {s.key} {s.module} {s.name};\n" for s in generated if s.kind == "response")
-        + "}\n"
-        + "".join(
-            f"\n/// Returns the latest version in kafka-protocol that has the same {kind} encoding"
-            f" as `version`.\npub const fn {name}(key: i16, version: i16) -> i16 {{\n    match"
-            f" (key, version) {{\n{chr(10).join(aliases[kind])}\n_ => version,\n}}\n}}\n"
-            for kind, name in (
-                ("request", "request_encoded_as"),
-                ("response", "response_encoded_as"),
-            )
-        ),
+
+    text = (
+        f"//! Messages of Apache Kafka {release} that kafka-protocol {crate_version} lacks or has"
+        " only in older versions. Written by\n//! `generate.py`.\n\n"
     )
+    text += "".join(f"pub mod {module};\n" for module in modules)
+    text += message_lists(generated)
+    for kind, arms in aliases.items():
+        text += alias_function(kind, arms)
+    write(folder / "mod.rs", text)
+
+
+def crate_can_encode(schema, in_crate, newer_versions):
+    if in_crate.last_version < 0:
+        return False
+
+    crate_encoding = schema.encoding(in_crate.last_version)
+    if any(schema.encoding(version) != crate_encoding for version in newer_versions):
+        return False
+    # Kafka can add a tagged field without a new version.
+    return schema.tagged_fields(schema.fields) <= in_crate.field_names
+
+
+def message_lists(generated):
+    """Returns the calls of the macros that list the generated requests and responses."""
+    names = {schema.name for schema in generated}
+    requests = ""
+    responses = ""
+    for schema in generated:
+        entry = f"{schema.key} {schema.module} {schema.name}"
+        if schema.kind == "request":
+            requests += f"    {entry} => {response_of(schema, names)};\n"
+        else:
+            responses += f"    {entry};\n"
+
+    return f"""
+generated_requests! {{
+{requests}}}
+
+generated_responses! {{
+{responses}}}
+"""
+
+
+def alias_function(kind, arms):
+    arm_lines = "\n".join(arms)
+    return f"""
+/// Returns the latest version in kafka-protocol that has the same {kind} encoding as `version`.
+pub const fn {kind}_encoded_as(key: i16, version: i16) -> i16 {{
+    match (key, version) {{
+{arm_lines}
+_ => version,
+}}
+}}
+"""
 
 
 def kafka_protocol():
-    """Returns the version of the crate, and for each message the last version that it supports and
-    its fields.
-    """
+    """Returns the version of the crate, and a CrateMessage for each name in its source code."""
     command = ["cargo", "metadata", "--format-version", "1", "--manifest-path", HERE / "Cargo.toml"]
-    packages = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)[
-        "packages"
-    ]
-    crate = next(package for package in packages if package["name"] == "kafka-protocol")
-    known = {}
+    metadata = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
+    crate = next(package for package in metadata["packages"] if package["name"] == "kafka-protocol")
+
+    messages = {}
     for path in pathlib.Path(crate["manifest_path"]).parent.glob("src/messages/*.rs"):
         text = path.read_text("utf-8")
-        found = re.findall(r"impl Message for (\w+) \{\s*const VERSIONS.*max: (-?\d+) \}", text)
-        fields = set(re.findall(r"^    pub (\w+):", text, flags=re.MULTILINE))
-        known |= {name: (int(last), fields) for name, last in found}
-    return crate["version"], known
+        field_names = set(re.findall(r"^    pub (\w+):", text, flags=re.MULTILINE))
+        impls = re.findall(r"impl Message for (\w+) \{\s*const VERSIONS.*max: (-?\d+) \}", text)
+        for name, last_version in impls:
+            messages[name] = CrateMessage(int(last_version), field_names)
+    return crate["version"], messages
 
 
 def response_of(request, generated):
@@ -363,79 +456,110 @@ def response_of(request, generated):
 
 
 def write_module(folder, module, schemas):
+    """Writes the structs of one API. `schemas` has its request, its response, or both."""
     structs = {}
     for schema in schemas:
-        add_struct(
-            schema, schema.name, schema.fields + PRIVATE_FIELDS.get(schema.name, []), structs
-        )
-    text = "\n".join(structs.values())
-    shared = [
-        (path, name)
-        for path, name in SHARED.values()
-        if last_part(path) != module and used([name], text)
-    ]
-    imports = "".join(f"use {path}::{name};\n" for path, name in shared)
+        fields = schema.fields + PRIVATE_FIELDS.get(schema.name, [])
+        add_struct(schema, schema.name, fields, structs)
+    body = "\n".join(structs.values())
+
+    api = schemas[0].api
     first, last = schemas[0].versions[0], schemas[0].versions[-1]
     span = f"version {first}" if first == last else f"versions {first}-{last}"
-    write(
-        folder / f"{module}.rs",
-        f"//! {schemas[0].api}, {span}. Written by `generate.py`.\n\n"
-        + ("use bytes::Bytes;\n" if used(["Bytes"], text) else "")
-        + f"use ottla_base::{{{', '.join(used(['Uuid'], text) + ['record_schema'])}}};\n"
-        + imports
-        + f"\nrecord_schema! {{\n{text}}}\n",
-    )
+
+    text = f"//! {api}, {span}. Written by `generate.py`.\n\n"
+    text += imports(module, body)
+    text += f"\nrecord_schema! {{\n{body}}}\n"
+    write(folder / f"{module}.rs", text)
 
 
-def last_part(path):
-    return path.rpartition("::")[2]
+def imports(module, body):
+    text = "use bytes::Bytes;\n" if used(["Bytes"], body) else ""
+    base_names = ", ".join([*used(["Uuid"], body), "record_schema"])
+    text += f"use ottla_base::{{{base_names}}};\n"
+    for shared in SHARED.values():
+        if shared.module != module and used([shared.name], body):
+            text += f"use {shared.path}::{shared.name};\n"
+    return text
 
 
 def add_struct(schema, name, fields, structs):
     """Adds the declaration of a struct to `structs`, followed by those of the structs that it
     contains.
     """
-    first, last = schema.versions[0], schema.versions[-1]
     head = name
     if name == schema.name:
-        head += f": versions {first}..={last}"
-        head += f", flexible {schema.flexible.start}.." if schema.flexible else ""
+        head += f": versions {schema.versions[0]}..={schema.versions[-1]}"
+        if schema.flexible:
+            head += f", flexible {schema.flexible.start}.."
+
     fields = [field for field in fields if schema.range(field)]
     lines = "".join(f"        {declaration(schema, field)};\n" for field in fields)
     text = f"    pub struct {head} {{\n{lines}    }}\n"
-    assert structs.setdefault(name, text) == text, (
-        f"{schema.name} has another struct {name} than the request"
-    )
+
+    # A request and its response share a module, so structs with the same name must be the same.
+    if name in structs:
+        assert structs[name] == text, f"{schema.name} has another struct {name} than the request"
+    structs[name] = text
+
     for field in fields:
-        inner, element = schema.fields_of(field), field["type"].removeprefix("[]")
-        if inner and last_part(SHARED.get(element, (schema.module,))[0]) == schema.module:
-            add_struct(schema, element, inner, structs)
+        inner_fields = schema.fields_of(field)
+        element = field["type"].removeprefix("[]")
+        is_imported = element in SHARED and SHARED[element].module != schema.module
+        if inner_fields and not is_imported:
+            add_struct(schema, element, inner_fields, structs)
 
 
 def declaration(schema, field):
-    name, type_name = snake_case(field["name"]), field["type"].removeprefix("[]")
-    out = RUST.get(type_name) or SHARED.get(type_name, (None, type_name))[1]
-    out = f"Vec<{out}>" if field["type"].startswith("[]") else out
-    first, last = schema.range(field)[0], schema.range(field)[-1]
+    """Returns a field in the syntax of `record_schema!`, in which the parts after the type are
+    optional: `name: Type = default, versions 1.., tag 0`.
+    """
+    text = f"{snake_case(field['name'])}: {rust_type(schema, field)}"
+    if default := rust_default(schema, field):
+        text += f" = {default}"
+
+    # A bound is omitted if it is that of the whole message.
+    present = schema.range(field)
+    lower_bound = str(present[0]) if present[0] > schema.versions[0] else ""
+    upper_bound = f"={present[-1]}" if present[-1] < schema.versions[-1] else ""
+    if lower_bound or upper_bound:
+        text += f", versions {lower_bound}..{upper_bound}"
+
+    if "tag" in field:
+        text += f", tag {field['tag']}"
+    return text
+
+
+def rust_type(schema, field):
+    is_array = field["type"].startswith("[]")
+    element = field["type"].removeprefix("[]")
+    if element in RUST:
+        name = RUST[element]
+    elif element in SHARED:
+        name = SHARED[element].name
+    else:
+        name = element
+    if is_array:
+        name = f"Vec<{name}>"
+
     nullable = schema.range(field, "nullableVersions")
-    default = str(field.get("default", "")).lower()
-    if nullable:
+    if not nullable:
+        return name
+
+    is_struct = not is_array and element not in RUST
+    if is_struct:
         # A nullable struct has an additional byte, so it must be nullable in all versions.
-        assert (
-            type_name in RUST
-            or field["type"].startswith("[]")
-            or max(first, schema.versions[0]) in nullable
-        ), field
-        out = f"Option<{out}>"
-        default = "" if default == "null" else "Some(Default::default())"
-    out = f"{name}: {out}"
-    if default not in ("", "0", "false"):
-        out += f" = {default}"
-    first = first if first > schema.versions[0] else ""
-    last = f"={last}" if last < schema.versions[-1] else ""
-    if first or last:
-        out += f", versions {first}..{last}"
-    return out + (f", tag {field['tag']}" if "tag" in field else "")
+        first_version = max(schema.range(field)[0], schema.versions[0])
+        assert first_version in nullable, field
+    return f"Option<{name}>"
+
+
+def rust_default(schema, field):
+    """Returns the default value of a field, or None if it is the default of its Rust type."""
+    default = str(field.get("default", "")).lower()
+    if schema.range(field, "nullableVersions"):
+        return None if default == "null" else "Some(Default::default())"
+    return None if default in ("", "0", "false") else default
 
 
 main()

@@ -97,26 +97,30 @@ pub struct Status {
 
     /// Number of replicas that the metadata assigns to the broker.
     pub replicas: usize,
-    /// `ottla.broker.max.replicas`
+    /// Number of replicas beyond which the controller refuses new partitions for the broker
+    /// (`ottla.broker.max.replicas`). `None` if the broker has no limit.
     pub replicas_max: Option<usize>,
 }
 
-/// A follower that repeatedly fails to get past an offset.
+/// A follower that repeatedly fails to get past an offset. There are two possible causes:
+///
+/// - The batch at the offset has a later leader epoch than the partition, so the follower must not
+///   append it.
+/// - The leader sends batches and then reports that they diverge, so the follower truncates its log
+///   to the same offset again and again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stall {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
-    /// The cause. `Some` is the leader epoch of the batch at `offset`, which is later than that of
-    /// the partition, so the follower must not append the batch. With `None`, the leader keeps
-    /// sending batches and then reporting that they diverge, so the follower truncates to `offset`
-    /// again.
+    /// The leader epoch of the batch if that is the cause, or `None` if truncation is the cause.
     pub later_epoch: Option<i32>,
 }
 
-/// State of a tiered topic on one broker. The totals cover the partitions that the broker leads,
-/// and `waits` covers all its replicas. The sizes are those of the segment files, before they are
-/// compressed for remote storage.
+/// State of a tiered topic on one broker. [`Self::totals`] combines the states of several brokers.
+///
+/// The counts and sizes cover the partitions that the broker leads. The sizes are those of the
+/// segment files, before they are compressed for remote storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemoteTopic {
@@ -130,24 +134,14 @@ pub struct RemoteTopic {
     pub error: Option<String>,
     /// Whether the topic has `max.message.bytes=0`, as it does during a restore.
     pub is_closed: bool,
-    /// For each broker and kind of work, the wait that is longest.
+    /// Delayed work on any replica, including followers. A broker reports one entry for each kind
+    /// of work.
     pub waits: Vec<RemoteWait>,
 }
 
-/// Work that has waited for remote storage or for an open transaction for more than a few seconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct RemoteWait {
-    /// `copy`, `deletion`, `read`, `follower` or `transaction`.
-    pub kind: String,
-    /// Number of the partitions of the topic whose work of this kind waits on the broker.
-    pub partitions: u64,
-    /// Names the partition and the broker, the duration and the cause.
-    pub message: String,
-}
-
 impl RemoteTopic {
-    /// Returns one entry for each topic, sorted by name.
+    /// Adds up the states that several brokers have reported. Returns one entry for each topic,
+    /// sorted by name.
     pub fn totals(parts: impl IntoIterator<Item = Self>) -> Vec<Self> {
         let mut topics = BTreeMap::<String, Self>::new();
         for part in parts {
@@ -171,6 +165,18 @@ impl RemoteTopic {
             waits: self.waits.drain(..).chain(part.waits).collect(),
         };
     }
+}
+
+/// Work that has waited for remote storage or for an open transaction for more than a few seconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RemoteWait {
+    /// The kind of work: `copy`, `deletion`, `read`, `follower` or `transaction`.
+    pub kind: String,
+    /// Number of affected partitions on the broker.
+    pub partitions: u64,
+    /// Describes the longest of their waits: its partition, broker, duration and cause.
+    pub message: String,
 }
 
 /// A damaged range of a replica, and the state of its repair.

@@ -1,5 +1,9 @@
 //! Results of request handlers. [`MaybeReady`] is an immediate or a deferred result. [`Response`]
 //! contains the message and the next action of the connection.
+//!
+//! A connection normally starts its next request only when the previous one has its response.
+//! Produce and Fetch requests are the exception and may overlap (see `Service::may_overlap`). The
+//! handler of such a request can forbid the overlap by returning an *exclusive* result.
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -18,8 +22,7 @@ pub enum MaybeReady<T> {
 }
 
 impl<T: Send + 'static> MaybeReady<T> {
-    /// Produce and Fetch run concurrently with later requests of the connection. After any other
-    /// API, later requests start when the response is ready.
+    /// Returns a deferred result that is not exclusive.
     pub fn later(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self::Later {
             future: future.boxed(),
@@ -27,8 +30,8 @@ impl<T: Send + 'static> MaybeReady<T> {
         }
     }
 
-    /// Like [`Self::later`], but later requests of the connection always wait, for example because
-    /// they may depend on an append of this one.
+    /// Returns a deferred result for which all subsequent requests of the connection wait, for
+    /// example because they may depend on an append of this request.
     pub fn exclusive(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self::Later {
             future: future.boxed(),

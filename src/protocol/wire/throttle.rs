@@ -10,7 +10,11 @@ const API_BYTES: usize = 6;
 /// Size of an empty list of tagged fields.
 const EMPTY_TAGS_BYTES: usize = 1;
 
-/// Position of `throttle_time_ms` in the responses of an API.
+/// First flexible version of the delegation token APIs.
+const TOKEN_APIS_FLEXIBLE_FROM: i16 = 2;
+
+/// Position of `throttle_time_ms` in the responses of an API. Most APIs use `Since`, and the last
+/// three variants describe the exceptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleField {
     /// No version of the response has the field.
@@ -18,11 +22,11 @@ pub enum ThrottleField {
     /// The field exists from this version on. It is at the start of the body, unless the encoder
     /// has marked another position with `ResponseWriter::throttle_time`.
     Since(i16),
-    /// After the error code.
+    /// The second field of OffsetDelete responses, after the error code.
     Second,
-    /// After the error code and the list of APIs, in ApiVersions responses.
+    /// The third field of ApiVersions responses, after the error code and the list of APIs.
     Third,
-    /// At the end, in the responses of the delegation token APIs.
+    /// The last field in the responses of the delegation token APIs.
     Last,
 }
 
@@ -42,17 +46,24 @@ impl ThrottleField {
         Some(i32::from_be_bytes(*field))
     }
 
+    /// Returns the byte position of the field, or `None` if this version lacks it.
     fn position(self, body: &Body, version: i16) -> Option<usize> {
         match self {
             Self::Missing => None,
-            Self::Since(first) => (version >= first).then_some(body.throttle_time_at),
+            Self::Since(first_version) if version < first_version => None,
+            Self::Since(_) => Some(body.throttle_time_at),
             Self::Second => Some(ERROR_CODE_BYTES),
-            // These two kinds of responses contain no records, so they consist of a single chunk.
-            Self::Third => after_apis(version, body.chunks().first()?.memory()?),
+            Self::Third => {
+                // The response contains no records, so it consists of a single chunk.
+                let bytes = body.chunks().first()?.memory()?;
+                after_apis(version, bytes)
+            }
             Self::Last => {
+                // This response consists of a single chunk too.
                 let bytes = body.chunks().last()?.memory()?;
-                // Versions from 2 on end with an empty list of tagged fields.
-                let tags_bytes = if version >= 2 { EMPTY_TAGS_BYTES } else { 0 };
+                // In flexible versions, an empty list of tagged fields follows the field.
+                let is_flexible = version >= TOKEN_APIS_FLEXIBLE_FROM;
+                let tags_bytes = if is_flexible { EMPTY_TAGS_BYTES } else { 0 };
                 bytes.len().checked_sub(THROTTLE_TIME_BYTES + tags_bytes)
             }
         }

@@ -88,7 +88,7 @@ impl Fields<'_> {
 #[cfg(test)]
 mod tests {
     use counting_allocator::allocated;
-    use kafka_protocol::messages::ProduceRequest as GeneratedRequest;
+    use kafka_protocol::messages::ProduceRequest as LibraryRequest;
     use kafka_protocol::protocol::Decodable;
     use proptest::prelude::*;
 
@@ -98,14 +98,16 @@ mod tests {
     use crate::schema::{self, Problem, memory_limit_bytes};
 
     const KEY: i16 = 0;
+    /// Nesting depth of the partition arrays. The array of topics has the depth 0.
+    const PARTITIONS_DEPTH: usize = 1;
 
-    fn read(version: i16, body: &[u8]) -> Result<ProduceRequest, WireError> {
+    fn decode(version: i16, body: &[u8]) -> Result<ProduceRequest, WireError> {
         crate::decode(KEY, version, Bytes::copy_from_slice(body))
     }
 
     /// Decodes the request with kafka-protocol and converts it to this type.
-    fn generated(version: i16, body: &[u8]) -> Option<ProduceRequest> {
-        let request = GeneratedRequest::decode(&mut Bytes::copy_from_slice(body), version).ok()?;
+    fn decode_with_library(version: i16, body: &[u8]) -> Option<ProduceRequest> {
+        let request = LibraryRequest::decode(&mut Bytes::copy_from_slice(body), version).ok()?;
         let partitions = request.topic_data.iter().flat_map(|topic| {
             topic
                 .partition_data
@@ -129,6 +131,7 @@ mod tests {
         })
     }
 
+    /// Returns two request bodies for each version, one without nulls and one with them.
     fn samples() -> impl Iterator<Item = (i16, Vec<u8>)> {
         let message = schema::message(KEY).unwrap();
         (message.first..=message.last).flat_map(|version| {
@@ -139,11 +142,12 @@ mod tests {
     #[test]
     fn every_version_is_read_as_the_generated_type_reads_it() {
         for (version, body) in samples() {
-            let request = read(version, &body).unwrap();
+            let request = decode(version, &body).unwrap();
+            // A sample has two topics with two partitions each.
             assert_eq!(request.partitions.len(), 4, "version {version}");
             assert_eq!(
                 Some(request),
-                generated(version, &body),
+                decode_with_library(version, &body),
                 "version {version}"
             );
         }
@@ -152,43 +156,49 @@ mod tests {
     #[test]
     fn memory_is_proportional_to_the_request_size() {
         let message = schema::message(KEY).unwrap();
+        let element_count = 15_000;
+        let has_unknown_tags = false;
+
         for version in [message.first, message.last] {
             for depth in 0..3 {
-                let body = with_many_elements(message, version, depth, 15_000, false);
+                let body =
+                    with_many_elements(message, version, depth, element_count, has_unknown_tags);
 
-                let (read, bytes) = allocated(|| read(version, &body));
+                let (result, bytes) = allocated(|| decode(version, &body));
                 let limit = memory_limit_bytes(body.len());
                 assert!(
-                    read.is_ok() && bytes <= limit,
+                    result.is_ok() && bytes <= limit,
                     "{version}, {depth}: {bytes} of {limit}"
                 );
             }
         }
     }
 
+    /// Generates a request with `count` partitions in one topic, and decodes it.
+    fn decode_with_partitions(count: usize) -> Result<ProduceRequest, WireError> {
+        let message = schema::message(KEY).unwrap();
+        let version = message.last;
+        let has_unknown_tags = false;
+        let body = with_many_elements(message, version, PARTITIONS_DEPTH, count, has_unknown_tags);
+        decode(version, &body)
+    }
+
     #[test]
     fn the_number_of_partitions_is_limited() {
-        let message = schema::message(KEY).unwrap();
-        // Generates a request with `count` partitions in one topic.
-        let read = |count| {
-            let body = with_many_elements(message, message.last, 1, count, false);
-            read(message.last, &body)
-        };
+        let largest = decode_with_partitions(PARTITIONS_MAX).unwrap();
+        assert_eq!(largest.partitions.len(), PARTITIONS_MAX);
 
-        assert!(
-            read(PARTITIONS_MAX).is_ok_and(|request| request.partitions.len() == PARTITIONS_MAX)
-        );
-        assert!(read(PARTITIONS_MAX + 1).is_err());
+        assert!(decode_with_partitions(PARTITIONS_MAX + 1).is_err());
     }
 
     proptest! {
         #[test]
         fn changed_requests_are_read_or_refused_as_by_the_check_and_the_generated_type(
-            at_sample in 0usize..22,
+            sample_index in 0..samples().count(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
             cut in prop::option::of(any::<prop::sample::Index>()),
         ) {
-            let (version, mut body) = samples().nth(at_sample).unwrap();
+            let (version, mut body) = samples().nth(sample_index).unwrap();
             for (at, byte) in changes {
                 let at = at.index(body.len());
                 body[at] = byte;
@@ -197,9 +207,9 @@ mod tests {
                 body.truncate(cut.index(body.len()));
             }
 
-            let ours = read(version, &body);
+            let ours = decode(version, &body);
             match schema::check(KEY, version, &body) {
-                Ok(_) => prop_assert_eq!(ours.ok(), generated(version, &body)),
+                Ok(_) => prop_assert_eq!(ours.ok(), decode_with_library(version, &body)),
                 // Unlike the schema check, this decoder accepts overlong varints, as the JVM does,
                 // and does not limit the memory of unknown fields.
                 Err(WireError::Field {

@@ -48,12 +48,14 @@ const ELEMENTS_BYTES_MAX: usize = 64 << 20;
 /// Minimum memory counted per element of a primitive array (`Kind::List`) in a request. Most of
 /// these arrays contain partition indexes. An index has only 4 bytes, but the handler builds an
 /// entry of the response for each.
-const LISTED_BYTES_MIN: usize = 32;
+const LIST_ELEMENT_BYTES_MIN: usize = 32;
 
 // Upper bounds for the memory of the parts of a decoded message.
 /// A string or byte field, which refers to the bytes of the body.
 const SLICE_BYTES: usize = 40;
 const VEC_BYTES: usize = 24;
+/// Each field is rounded up to the alignment of a pointer, to account for its padding.
+const FIELD_ALIGNMENT_BYTES: usize = 8;
 /// The empty map of unknown tagged fields in a structure, and alignment padding.
 const STRUCT_OVERHEAD_BYTES: usize = 32;
 /// kafka-protocol stores unknown tagged fields in a B-tree map. The first one allocates a tree
@@ -77,12 +79,12 @@ pub fn memory_limit_bytes(body_bytes: usize) -> usize {
 /// Kafka ignores trailing bytes, and clients rely on it: librdkafka 2.12 and newer append three
 /// bytes to Metadata requests for all topics.
 pub fn check(key: i16, version: i16, body: &[u8]) -> Result<usize, WireError> {
-    check_shape(message(key), key, version, body, LISTED_BYTES_MIN)
+    check_shape(message(key), key, version, body, LIST_ELEMENT_BYTES_MIN)
 }
 
 /// Like [`check`], for the response to a request of this node.
 pub fn check_response(key: i16, version: i16, body: &[u8]) -> Result<usize, WireError> {
-    // No response is built from this message, so `LISTED_BYTES_MIN` does not apply.
+    // No handler builds entries for its elements, so `LIST_ELEMENT_BYTES_MIN` does not apply.
     check_shape(response_message(key), key, version, body, 0)
 }
 
@@ -91,7 +93,7 @@ pub fn contains_error(code: i16, key: i16, version: i16, body: &[u8]) -> bool {
     error_codes(key, version, body).contains(&code)
 }
 
-/// Returns the error codes other than NONE in all fields of a response. Returns none if the
+/// Returns the error codes other than NONE in all fields of a response. The list is empty if the
 /// response is invalid.
 pub fn error_codes(key: i16, version: i16, body: &[u8]) -> Vec<i16> {
     let Some(response) = response_message(key) else {
@@ -112,7 +114,7 @@ fn check_shape(
     key: i16,
     version: i16,
     body: &[u8],
-    listed_bytes_min: usize,
+    list_element_bytes_min: usize,
 ) -> Result<usize, WireError> {
     let message = message.ok_or(WireError::UnknownApiKey(key))?;
     if !(message.first..=message.last).contains(&version) {
@@ -120,7 +122,7 @@ fn check_shape(
     }
 
     let mut walk = Walk::new(message, version, body);
-    walk.listed_bytes_min = listed_bytes_min;
+    walk.list_element_bytes_min = list_element_bytes_min;
     match walk.structure(message.fields) {
         Ok(()) => Ok(walk.rest.len()),
         Err(problem) => Err(WireError::Field {
@@ -137,8 +139,8 @@ pub(super) struct Walk<'a> {
     pub flexible: bool,
     /// Remaining memory for the decoded message.
     budget_bytes: usize,
-    /// [`LISTED_BYTES_MIN`] when a request is validated, otherwise 0.
-    listed_bytes_min: usize,
+    /// [`LIST_ELEMENT_BYTES_MIN`] when a request is validated, otherwise 0.
+    list_element_bytes_min: usize,
     /// Current field, for error messages.
     pub field: &'static str,
     /// Error codes other than NONE so far; `None` if they are not collected.
@@ -152,7 +154,7 @@ impl<'a> Walk<'a> {
             version,
             flexible: version >= message.flexible_from,
             budget_bytes: memory_limit_bytes(body.len()),
-            listed_bytes_min: 0,
+            list_element_bytes_min: 0,
             field: "",
             errors: None,
         }
@@ -189,14 +191,15 @@ impl<'a> Walk<'a> {
                 Ok(())
             }
             Kind::List(element) => {
-                let count = self.elements(nullable)?;
-                let element_bytes = memory_of(element).max(self.listed_bytes_min);
-                self.spend(count.saturating_mul(element_bytes))?;
+                let count = self.array_length(nullable)?;
+                let element_bytes = element_memory_bytes(*element).max(self.list_element_bytes_min);
+                self.charge_memory(count.saturating_mul(element_bytes))?;
                 (0..count).try_for_each(|_| self.scalar(*element, false))
             }
             Kind::Rows(fields) => {
-                let count = self.elements(nullable)?;
-                self.spend(count.saturating_mul(memory_of(&field.kind)))?;
+                let count = self.array_length(nullable)?;
+                let element_bytes = struct_memory_bytes(fields);
+                self.charge_memory(count.saturating_mul(element_bytes))?;
                 (0..count).try_for_each(|_| self.structure(fields))
             }
             scalar => self.scalar(scalar, nullable),
@@ -222,7 +225,7 @@ impl<'a> Walk<'a> {
             },
             // Bytes or records (`Kind::Blob`).
             _ => {
-                let len = self.count(nullable)?;
+                let len = self.wide_length(nullable)?;
                 self.skip(len)
             }
         }
@@ -239,7 +242,7 @@ impl<'a> Walk<'a> {
         for _ in 0..count {
             let tag = self.uvarint()?;
             let announced = self.uvarint()?;
-            let len = self.bounded(announced.into(), false)?;
+            let len = self.validate_length(announced.into(), false)?;
 
             let definition = fields
                 .iter()
@@ -254,7 +257,7 @@ impl<'a> Walk<'a> {
         }
 
         if unknown_count > 0 {
-            self.spend(UNKNOWN_TAGS_NODE_BYTES + unknown_count * UNKNOWN_TAG_BYTES)?;
+            self.charge_memory(UNKNOWN_TAGS_NODE_BYTES + unknown_count * UNKNOWN_TAG_BYTES)?;
         }
         Ok(())
     }
@@ -282,8 +285,8 @@ impl<'a> Walk<'a> {
     }
 
     /// Reads the length of an array.
-    fn elements(&mut self, nullable: bool) -> Result<usize, Problem> {
-        match self.count(nullable)? {
+    fn array_length(&mut self, nullable: bool) -> Result<usize, Problem> {
+        match self.wide_length(nullable)? {
             count @ ..=ARRAY_ELEMENTS_MAX => Ok(count),
             count => Err(Problem::TooManyElements(count)),
         }
@@ -292,28 +295,30 @@ impl<'a> Walk<'a> {
     /// Reads the length of a string, which has 16 bits in non-flexible versions. Null counts as
     /// empty.
     pub fn text_length(&mut self, nullable: bool) -> Result<usize, Problem> {
+        // Flexible versions use the same encoding for all lengths.
         if self.flexible {
-            return self.count(nullable);
+            return self.wide_length(nullable);
         }
 
         let announced = i16::from_be_bytes(self.take()?);
-        self.bounded(announced.into(), nullable)
+        self.validate_length(announced.into(), nullable)
     }
 
-    /// Reads the length of an array or byte field. Null counts as empty.
-    pub fn count(&mut self, nullable: bool) -> Result<usize, Problem> {
+    /// Reads a length that has 32 bits in non-flexible versions, as those of arrays and byte fields
+    /// do. Null counts as empty.
+    pub fn wide_length(&mut self, nullable: bool) -> Result<usize, Problem> {
         let announced = if self.flexible {
             // A compact length is stored plus 1, so null becomes -1 as in the other encoding.
             i64::from(self.uvarint()?) - 1
         } else {
             i32::from_be_bytes(self.take()?).into()
         };
-        self.bounded(announced, nullable)
+        self.validate_length(announced, nullable)
     }
 
     /// Validates a length. An element takes at least one byte, so a length or count above the
     /// number of remaining bytes is invalid. -1 is null, which counts as empty where it is allowed.
-    fn bounded(&self, announced: i64, nullable: bool) -> Result<usize, Problem> {
+    fn validate_length(&self, announced: i64, nullable: bool) -> Result<usize, Problem> {
         if announced == -1 {
             return if nullable { Ok(0) } else { Err(Problem::Null) };
         }
@@ -358,7 +363,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Charges memory of the decoded message to the budget.
-    fn spend(&mut self, bytes: usize) -> Result<(), Problem> {
+    fn charge_memory(&mut self, bytes: usize) -> Result<(), Problem> {
         self.budget_bytes = self
             .budget_bytes
             .checked_sub(bytes)
@@ -367,26 +372,23 @@ impl<'a> Walk<'a> {
     }
 }
 
-/// Returns the memory of one decoded array element. Strings and byte fields are references into the
-/// request.
-fn memory_of(kind: &Kind) -> usize {
+/// Returns the memory that a decoded value occupies in its array or structure. For a nested array,
+/// this is only the `Vec` itself, because its elements are charged when the walk reaches them.
+fn element_memory_bytes(kind: Kind) -> usize {
     match kind {
-        Kind::Fixed(len) => *len,
-        Kind::Code => 2,
+        Kind::Fixed(len) => len,
+        Kind::Code => size_of::<i16>(),
         Kind::Text | Kind::Blob => SLICE_BYTES,
-        Kind::List(_) => VEC_BYTES,
-        Kind::Rows(fields) | Kind::Struct(fields) => {
-            STRUCT_OVERHEAD_BYTES + fields.iter().map(memory_of_field).sum::<usize>()
-        }
+        Kind::List(_) | Kind::Rows(_) => VEC_BYTES,
+        Kind::Struct(fields) => struct_memory_bytes(fields),
     }
 }
 
-/// Returns the memory of a field within its structure. The elements of an array are charged when
-/// the walk reaches them.
-fn memory_of_field(field: &Field) -> usize {
-    match field.kind {
-        Kind::Rows(_) => VEC_BYTES,
-        // Rounded up to the alignment of a pointer, as an upper bound for the padding.
-        kind => memory_of(&kind).next_multiple_of(8),
+/// Returns the memory of a decoded structure with these fields.
+fn struct_memory_bytes(fields: &[Field]) -> usize {
+    let mut bytes = STRUCT_OVERHEAD_BYTES;
+    for field in fields {
+        bytes += element_memory_bytes(field.kind).next_multiple_of(FIELD_ALIGNMENT_BYTES);
     }
+    bytes
 }

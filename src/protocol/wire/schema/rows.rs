@@ -171,7 +171,7 @@ impl<'a> Rows<'a, '_, '_> {
         nullable: bool,
     ) -> Result<(), Problem> {
         let count_start = self.copied_bytes();
-        let count = self.read_and_copy(|walk| walk.count(nullable))?;
+        let count = self.read_and_copy(|walk| walk.wide_length(nullable))?;
         let count_end = self.copied_bytes();
 
         let mut kept_count = 0_u32;
