@@ -119,25 +119,26 @@ fn read(root: &Path, path: PathBuf) -> Source {
 /// Marks the lines of the items with `#[cfg(test)]`. The code is formatted by rustfmt, so an item
 /// ends at the first line with its own indentation that ends a statement, a field or a block.
 fn test_lines(text: &str) -> Vec<bool> {
+    let mut is_test = Vec::new();
+    // The indentation of the test item that contains the current line, if there is one.
     let mut item_indent = None;
-    let is_test = |line: &str| {
+
+    for line in text.lines() {
         let code = line.trim_start();
         let indent = line.len() - code.len();
-        if code == "#[cfg(test)]" {
-            item_indent.get_or_insert(indent);
+        if code == "#[cfg(test)]" && item_indent.is_none() {
+            item_indent = Some(indent);
         }
+        is_test.push(item_indent.is_some());
 
-        let is_test = item_indent.is_some();
         let ends_item = item_indent == Some(indent)
             && !code.starts_with("//")
             && code.ends_with([';', ',', '}']);
         if ends_item {
             item_indent = None;
         }
-        is_test
-    };
-
-    text.lines().map(is_test).collect()
+    }
+    is_test
 }
 
 #[test]
@@ -366,18 +367,12 @@ const RETIRED_WORDS: &[(&str, &str)] = &[
     ("[0-9]*[kmgt]b", "KiB, MiB, GiB or TiB"),
 ];
 
-#[test]
-fn users_see_one_vocabulary() {
-    let regex = |pattern: &str| Regex::new(pattern).expect("a valid pattern");
-    let texts = regex(r#""[^"]*"|<p>[^<]*"#);
-    // Names in code: quoted by the documentation, inserted into a text, or a string of one
-    // lower-case word.
-    let names = regex(r#"`[\w.]+`|\{[^}]*\}|^"[a-z_]+"$"#);
-    let retired: Vec<_> = RETIRED_WORDS
-        .iter()
-        .map(|(words, better)| (regex(&format!(r"(?i)\b({words})\b")), better))
-        .collect();
+fn regex(pattern: &str) -> Regex {
+    Regex::new(pattern).expect("a valid pattern")
+}
 
+/// Returns the guides, and the code of the console and of the commands.
+fn user_facing_sources() -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut paths = vec![root.join("README.md"), root.join("docs/status.md")];
     for (folder, extension) in [
@@ -390,28 +385,73 @@ fn users_see_one_vocabulary() {
     ] {
         collect(&root.join(folder), extension, &mut paths);
     }
-    let sources = paths.into_iter().map(|path| read(root, path));
+
+    // `units.rs` is exempt, because decimal units remain valid as input.
+    paths
+        .into_iter()
+        .map(|path| read(root, path))
+        .filter(|source| !source.name.contains("/vendor/") && !source.name.ends_with("/units.rs"))
+        .collect()
+}
+
+/// Extracts the texts that users see from the lines of a file.
+struct VisibleTexts {
+    /// A string literal, or the text of an HTML paragraph.
+    text_in_code: Regex,
+    /// An identifier, which need not follow the vocabulary: a name in backticks, a placeholder in
+    /// braces, or a string of one lower-case word.
+    identifier: Regex,
+}
+
+impl VisibleTexts {
+    fn new() -> Self {
+        Self {
+            text_in_code: regex(r#""[^"]*"|<p>[^<]*"#),
+            identifier: regex(r#"`[\w.]+`|\{[^}]*\}|^"[a-z_]+"$"#),
+        }
+    }
+
+    /// Returns the texts in a line of `source`, without their identifiers.
+    fn in_line(&self, source: &Source, line: &str) -> Vec<String> {
+        let without_identifiers = |text: &str| self.identifier.replace_all(text, "").into_owned();
+        if source.name.ends_with(".md") {
+            return vec![without_identifiers(line)];
+        }
+
+        self.text_in_code
+            .find_iter(line)
+            .map(|text| without_identifiers(text.as_str()))
+            .collect()
+    }
+}
+
+/// Returns a message for each of the `retired` words that occurs in `text`.
+fn find_retired_words(retired: &[(Regex, &str)], text: &str) -> Vec<String> {
+    let mut messages = Vec::new();
+    for (pattern, replacement) in retired {
+        if let Some(word) = pattern.find(text) {
+            messages.push(format!("{}; use {replacement}", word.as_str()));
+        }
+    }
+    messages
+}
+
+#[test]
+fn users_see_one_vocabulary() {
+    let visible_texts = VisibleTexts::new();
+    let retired: Vec<(Regex, &str)> = RETIRED_WORDS
+        .iter()
+        .map(|&(words, replacement)| (regex(&format!(r"(?i)\b({words})\b")), replacement))
+        .collect();
 
     let mut offences = Vec::new();
-    // Decimal units remain valid as input.
-    for source in sources
-        .filter(|source| !source.name.contains("/vendor/") && !source.name.ends_with("/units.rs"))
-    {
+    for source in user_facing_sources() {
         for (number, line) in source.production() {
-            let shown = if source.name.ends_with(".md") {
-                vec![line]
-            } else {
-                texts.find_iter(line).map(|text| text.as_str()).collect()
-            };
-
-            for text in shown.into_iter().map(|text| names.replace_all(text, "")) {
-                for (words, better) in &retired {
-                    if let Some(found) = words.find(&text) {
-                        let word = found.as_str();
-                        offences.push(format!("{}:{number}: {word}; use {better}", source.name));
-                    }
-                }
-            }
+            let texts = visible_texts.in_line(&source, line);
+            let messages = texts
+                .iter()
+                .flat_map(|text| find_retired_words(&retired, text));
+            offences.extend(messages.map(|message| format!("{}:{number}: {message}", source.name)));
         }
     }
 
@@ -507,9 +547,12 @@ fn crates_use_only_the_groups_below_them() {
                 continue;
             }
 
-            let is_allowed = match relative(&dependency["path"]).and_then(group_of) {
+            // A crate from outside of `src` has no group, and only pure crates restrict those.
+            let dependency_group = relative(&dependency["path"]).and_then(group_of);
+            let is_allowed = match dependency_group {
                 Some(used) => used == group || below.contains(&used),
-                None => !is_pure(manifest) || !["tokio", "kafka-protocol"].contains(&name),
+                None if is_pure(manifest) => !["tokio", "kafka-protocol"].contains(&name),
+                None => true,
             };
             if !is_allowed {
                 offences.push(format!("{manifest}: {name}"));
@@ -574,21 +617,29 @@ fn users_of_ottla_testing_do_not_compile_the_console() {
     }
 }
 
+/// Returns each crate of a build with its enabled features. `edges` lists the kinds of dependencies
+/// that the build includes.
+fn crates_with_features(edges: &str) -> BTreeSet<String> {
+    let tree = cargo(&format!(
+        "tree --prefix=none --format={{p}}:{{f}} --edges={edges}"
+    ));
+    // Cargo marks the repeated occurrences of a crate with an asterisk.
+    tree.lines()
+        .map(|line| line.trim_end_matches(" (*)").to_owned())
+        .collect()
+}
+
 #[test]
 fn cargo_run_and_cargo_test_share_one_build() {
-    let [run, test] = ["normal,build", "normal,build,dev"].map(|edges| {
-        let tree = cargo(&format!(
-            "tree --prefix=none --format={{p}}:{{f}} --edges={edges}"
-        ));
-        tree.lines()
-            .map(|line| line.trim_end_matches(" (*)").to_owned())
-            .collect::<BTreeSet<_>>()
-    });
+    let run_build = crates_with_features("normal,build");
+    let test_build = crates_with_features("normal,build,dev");
+    // The tests use all crates of `cargo run`, so a missing entry means that its features differ.
+    let compiled_twice: Vec<String> = run_build.difference(&test_build).cloned().collect();
 
     report(
         "The tests enable more features of these crates. Enable them in tests/features/Cargo.toml \
          too.",
-        &run.difference(&test).cloned().collect::<Vec<_>>(),
+        &compiled_twice,
     );
 }
 

@@ -272,7 +272,9 @@ impl Node {
         // The rest of the message names both directories by their absolute paths.
         let copies = rest.split([' ', '.']).filter(|word| word.starts_with(ROOT));
         let created = |path: &str| fs::metadata(path).and_then(|copy| copy.created()).ok();
-        let older = any(copies.min_by_key(|path| created(path)))?;
+        let older = copies.min_by_key(|path| created(path));
+        // With at most one candidate, `any` only turns its absence into an error.
+        let older = any(older)?;
 
         info!("removing {older}");
         fs::remove_dir_all(older)?;
@@ -330,9 +332,10 @@ impl Node {
     /// address stops responding.
     pub fn relocate(&self) -> Hold<'_> {
         // Only the third byte changes, so the last one still shows the node id.
+        let third_byte_step = 1 << 8;
         let old_address = self.address.get();
-        self.address
-            .set(Ipv4Addr::from_bits(old_address.to_bits() + 256));
+        let new_address = Ipv4Addr::from_bits(old_address.to_bits() + third_byte_step);
+        self.address.set(new_address);
 
         kernel::with(|kernel| kernel.power_off(old_address));
         self.crash(Crash::Kill)
@@ -347,17 +350,19 @@ impl Node {
         }
     }
 
-    /// Stops the node cleanly, or kills it after the grace period.
+    /// Stops the node cleanly, or kills it after the grace period. The node stays down until the
+    /// hold is dropped.
     pub async fn stop(&self) -> Hold<'_> {
         info!("stopping {}", self.name);
         let hold = self.hold();
         self.signals.borrow().stop.notify_one();
 
-        if self.ends_within(GRACE_PERIOD).await {
-            hold
-        } else {
-            self.crash(Crash::Kill)
+        let has_stopped = self.ends_within(GRACE_PERIOD).await;
+        if !has_stopped {
+            // `hold` already keeps the node down, so the hold of the crash is not needed.
+            drop(self.crash(Crash::Kill));
         }
+        hold
     }
 
     /// Waits for the end of the running process, if there is one. Returns false after `limit`.
@@ -416,6 +421,8 @@ async fn serve(config: Arc<BrokerConfig>, signals: &Signals) -> Result<()> {
     let mut broker = tokio::select! {
         opened = &mut opening => opened?,
         () = signals.stop.notified() => {
+            // A real process would exit here, without running the destructors of the partly opened
+            // broker.
             std::mem::forget(opening);
             return Ok(());
         }

@@ -104,7 +104,7 @@ async fn simulate(plan: Plan) -> Result<()> {
     load.finish(cluster).await?;
     replicas::check_all().await?;
     must("end all transactions and throttles", async || {
-        leaks::check_state(cluster).await
+        leaks::check_transactions_and_throttles(cluster).await
     })
     .await;
 
@@ -116,7 +116,7 @@ async fn simulate(plan: Plan) -> Result<()> {
 
     // This waits for the delays of file deletions, during which little else is tested.
     if one_in(3) {
-        leaks::check(cluster).await?;
+        leaks::check_topic_deletion(cluster).await?;
     }
 
     Ok(())

@@ -106,7 +106,7 @@ impl Copier {
         }
         self.zombie = previous.is_initialized().then_some(previous);
 
-        let offset = self.offsets.committed(self.input).await?;
+        let offset = self.offsets.await_stable(self.input).await?;
         // The offset is -1 if the group has not committed one.
         Some(offset.max(0))
     }
@@ -122,7 +122,7 @@ impl Copier {
         let random_partition = self.shared.random_output();
         // For a partition of its last transaction, the zombie skips AddPartitionsToTxn. The batch
         // then reaches the leader, which must reject it.
-        let partition = zombie.last_partition().unwrap_or(random_partition);
+        let partition = zombie.first_txn_partition().unwrap_or(random_partition);
 
         zombie
             .send(Some(txn), partition, vec![value], vec![])

@@ -6,6 +6,10 @@
 //! is rejected, the unknown one may still have succeeded, so the outcome of the request is
 //! `Unknown` and not `Failed`.
 //!
+//! Each attempt looks up its route, sends the request, and classifies the result as a `Verdict`.
+//! The `Resend` policy of the request then decides whether another attempt follows. The link also
+//! discards some responses on purpose, so that retries occur in every run.
+//!
 //! A route is the address of a leader or coordinator. The final deadline is the time by which the
 //! whole run must have ended. A frozen node is one whose process a test has suspended, so that it
 //! answers late.
@@ -28,6 +32,9 @@ use super::shared::Shared;
 /// including loading its coordinators.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(45);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+/// In a cluster, the timeout of a response is the minimum plus a random part of the spread.
+const CLUSTER_TIMEOUT_MIN_MS: u64 = 1000;
+const CLUSTER_TIMEOUT_SPREAD_MS: u64 = 7000;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
@@ -44,6 +51,9 @@ const READ_ONLY_APIS: [i16; 5] = [
     ApiKey::FindCoordinator as i16,
 ];
 
+const NO_LEADER_EPOCH: i32 = -1;
+
+/// The error code of a successful response.
 pub const NONE: i16 = 0;
 /// Also stands for a response without the requested entry.
 pub const UNKNOWN_SERVER_ERROR: i16 = ResponseError::UnknownServerError.code();
@@ -51,12 +61,10 @@ const DUPLICATE_SEQUENCE_NUMBER: i16 = ResponseError::DuplicateSequenceNumber.co
 
 /// Retriable errors after which the request has had no effect: the leader or coordinator is not
 /// available yet, or is busy.
-const RETRIABLE: [i16; 12] = [
+const RETRIABLE: [i16; 10] = [
     ResponseError::UnknownTopicOrPartition.code(),
     ResponseError::LeaderNotAvailable.code(),
     ResponseError::CoordinatorLoadInProgress.code(),
-    ResponseError::CoordinatorNotAvailable.code(),
-    ResponseError::NotCoordinator.code(),
     ResponseError::NotEnoughReplicas.code(),
     ResponseError::ConcurrentTransactions.code(),
     ResponseError::FencedLeaderEpoch.code(),
@@ -75,10 +83,12 @@ const INDEFINITE: [i16; 5] = [
     ResponseError::KafkaStorageError.code(),
 ];
 
-/// In a cluster, these errors also leave the outcome unknown. A coordinator returns them if it
-/// loses the leadership of its internal partition, or if too few replicas are in sync, while a
-/// record is being written.
-const INDEFINITE_IN_CLUSTER: [i16; 2] = [
+/// Errors of a node that does not act as the coordinator.
+///
+/// On a single node, the request has had no effect. In a cluster, its outcome is unknown: a
+/// coordinator also returns these errors while it writes a record, if it loses the leadership of
+/// its internal partition or too few replicas are in sync.
+const NO_COORDINATOR: [i16; 2] = [
     ResponseError::CoordinatorNotAvailable.code(),
     ResponseError::NotCoordinator.code(),
 ];
@@ -101,17 +111,21 @@ pub struct Link {
     /// Connections by address.
     connections: BTreeMap<String, Connection>,
     routes: BTreeMap<Destination, Route>,
-    /// Number of times that the cached leader or coordinator of a request was dropped, because it
-    /// was or might have been outdated.
-    invalidated_routes: u64,
+    /// Increases whenever a route is dropped. While it stays the same, the requests for a leader or
+    /// coordinator keep going to the same node.
+    route_generation: u64,
 }
 
-/// Whether a request is sent again after an attempt whose response was lost.
+/// The retry policy of a request. With either policy, the retries end at a final response or when
+/// the time is up.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Resend {
-    /// Only for requests that are safe to repeat.
+    /// Retries after every kind of failure.
     Allowed,
-    Forbidden,
+    /// Gives up after a lost response, because that attempt may still be on its way and could be
+    /// executed after its retry. An attempt with an indefinite error has already reached the
+    /// broker, and is followed by one last attempt.
+    Restricted,
 }
 
 impl Resend {
@@ -119,7 +133,17 @@ impl Resend {
         if condition {
             Self::Allowed
         } else {
-            Self::Forbidden
+            Self::Restricted
+        }
+    }
+
+    /// Returns whether another attempt may follow one with this verdict.
+    fn permits_retry(self, verdict: Verdict, follows_unknown_attempt: bool) -> bool {
+        match (self, verdict) {
+            (_, Verdict::Final) => false,
+            (Self::Allowed, _) => true,
+            (Self::Restricted, Verdict::Lost) => false,
+            (Self::Restricted, Verdict::NoEffect | Verdict::Indefinite) => !follows_unknown_attempt,
         }
     }
 }
@@ -169,25 +193,16 @@ impl<R> Attempt<R> {
 
     /// Returns whether the leader or coordinator may have changed.
     fn has_stale_route(&self) -> bool {
-        self.error.is_none_or(|error| STALE_ROUTE.contains(&error))
+        match self.error {
+            Some(error) => STALE_ROUTE.contains(&error),
+            // The node has not responded, so it may be down.
+            None => true,
+        }
     }
 
+    /// Returns whether the attempt may have taken effect without a response that confirms it.
     fn is_unknown(&self) -> bool {
         matches!(self.verdict, Verdict::Indefinite | Verdict::Lost)
-    }
-
-    /// Returns whether another attempt may follow this one.
-    ///
-    /// Unlike a lost response, the first indefinite error is followed by one more attempt even with
-    /// `Resend::Forbidden`.
-    fn permits_retry(&self, resend: Resend, follows_unknown_attempt: bool) -> bool {
-        match self.verdict {
-            Verdict::Final => false,
-            Verdict::Lost => resend == Resend::Allowed,
-            Verdict::NoEffect | Verdict::Indefinite => {
-                resend == Resend::Allowed || !follows_unknown_attempt
-            }
-        }
     }
 }
 
@@ -220,12 +235,12 @@ impl Link {
             shared,
             connections: BTreeMap::new(),
             routes: BTreeMap::new(),
-            invalidated_routes: 0,
+            route_generation: 0,
         }
     }
 
-    pub fn invalidated_routes(&self) -> u64 {
-        self.invalidated_routes
+    pub fn route_generation(&self) -> u64 {
+        self.route_generation
     }
 
     /// Sends a request until its outcome is known or the time is up. `error_of` extracts the error
@@ -256,16 +271,18 @@ impl Link {
         let mut has_unknown_attempt = false;
 
         loop {
+            let follows_unknown_attempt = has_unknown_attempt;
             let attempt = self.attempt(to, version, &build_request, error_of).await;
             if attempt.has_stale_route() {
                 self.invalidate_route(to);
             }
+            if attempt.is_unknown() {
+                has_unknown_attempt = true;
+            }
 
-            let may_retry = attempt.permits_retry(resend, has_unknown_attempt);
-            has_unknown_attempt |= attempt.is_unknown();
-
-            let has_time = Instant::now() < deadline;
-            if !(may_retry && has_time) {
+            let may_retry = resend.permits_retry(attempt.verdict, follows_unknown_attempt);
+            let is_time_up = Instant::now() >= deadline;
+            if !may_retry || is_time_up {
                 return CallResult {
                     outcome: outcome(attempt.error, has_unknown_attempt),
                     has_unknown_attempt,
@@ -292,8 +309,7 @@ impl Link {
             leader_epoch,
         }) = self.route(to).await
         else {
-            let leader_epoch = -1;
-            return Attempt::without_response(NoResponse::NotSent, leader_epoch);
+            return Attempt::without_response(NoResponse::NotSent, NO_LEADER_EPOCH);
         };
 
         let request = build_request(leader_epoch);
@@ -323,10 +339,13 @@ impl Link {
 
     /// Classifies the error code of a response.
     fn verdict(&self, error: i16) -> Verdict {
-        let is_coordinator_error =
-            self.shared.is_cluster() && INDEFINITE_IN_CLUSTER.contains(&error);
-
-        if is_coordinator_error || INDEFINITE.contains(&error) {
+        if NO_COORDINATOR.contains(&error) {
+            if self.shared.is_cluster() {
+                Verdict::Indefinite
+            } else {
+                Verdict::NoEffect
+            }
+        } else if INDEFINITE.contains(&error) {
             Verdict::Indefinite
         } else if RETRIABLE.contains(&error) {
             Verdict::NoEffect
@@ -337,7 +356,7 @@ impl Link {
 
     fn invalidate_route(&mut self, to: &Destination) {
         self.routes.remove(to);
-        self.invalidated_routes += 1;
+        self.route_generation += 1;
     }
 
     /// Returns the node for a request. A single node is the leader and coordinator of everything.
@@ -368,16 +387,22 @@ impl Link {
             .ok()?;
         let leader = routes::leader(&self.shared, partition, &response)?;
 
-        // While the workers run, any leader may be used. Afterwards, a leader is refused if any
-        // worker has seen a newer epoch. It may lack the newest records, and a final read from it
-        // would make them appear lost.
         let newest_epoch = self
             .shared
             .record_leader_epoch(partition, leader.leader_epoch);
-        if leader.leader_epoch < newest_epoch && self.shared.poll_stop() {
-            return None;
+        let is_replaced = leader.leader_epoch < newest_epoch;
+        if !is_replaced {
+            return Some(leader);
         }
-        Some(leader)
+
+        // A replaced leader may lack the newest records. The workers may use it, but the final
+        // reads that follow them must not, because these records would appear to be lost.
+        let have_workers_stopped = self.shared.poll_stop();
+        if have_workers_stopped {
+            None
+        } else {
+            Some(leader)
+        }
     }
 
     async fn find_coordinator(&mut self, address: &str, to: &Destination) -> Option<Route> {
@@ -425,7 +450,8 @@ impl Link {
     /// clients switch to another node before a frozen node is fenced, and others do not.
     fn response_timeout(&self) -> Duration {
         if self.shared.is_cluster() {
-            Duration::from_millis(1000 + self.shared.random_below(7000))
+            let extra_ms = self.shared.random_below(CLUSTER_TIMEOUT_SPREAD_MS);
+            Duration::from_millis(CLUSTER_TIMEOUT_MIN_MS + extra_ms)
         } else {
             RESPONSE_TIMEOUT
         }
@@ -443,7 +469,7 @@ impl Link {
 
 /// Returns whether a later attempt of a request can succeed after this error.
 pub fn is_temporary(error: i16) -> bool {
-    RETRIABLE.contains(&error) || INDEFINITE.contains(&error)
+    RETRIABLE.contains(&error) || INDEFINITE.contains(&error) || NO_COORDINATOR.contains(&error)
 }
 
 /// Returns the outcome of a request from the error of its last attempt. A rejection does not show

@@ -34,7 +34,7 @@ pub async fn poll(shared: Shared) -> Result<()> {
             offset += 1;
             // The reads so far enter the history only when they are confirmed.
             offsets.confirm().await;
-            offsets.set(partition, offset).await;
+            offsets.commit(partition, offset).await;
         } else {
             offsets.fetch(partition).await;
         }
@@ -43,7 +43,7 @@ pub async fn poll(shared: Shared) -> Result<()> {
     }
 
     for partition in 0..INPUTS + OUTPUTS {
-        offsets.committed(partition).await;
+        offsets.await_stable(partition).await;
     }
     Ok(())
 }

@@ -43,11 +43,27 @@ pub const WITNESS: &str = "witness";
 pub struct Offsets {
     shared: Shared,
     link: Link,
-    /// Reads that enter the history when [`Self::confirm`] succeeds.
-    unconfirmed: Vec<Operation>,
-    /// Value of the link's `invalidated_routes` when the unconfirmed offsets were read. If it has
-    /// changed, another coordinator may have answered some of the reads.
-    invalidated_routes: u64,
+    unconfirmed: UnconfirmedReads,
+}
+
+/// Reads that enter the history when [`Offsets::confirm`] succeeds. The same coordinator has
+/// answered all of them.
+#[derive(Default)]
+struct UnconfirmedReads {
+    operations: Vec<Operation>,
+    /// The route generation of the link at the time of the reads.
+    route_generation: u64,
+}
+
+impl UnconfirmedReads {
+    /// Discards the reads if the link has dropped its route since they were made. It may now reach
+    /// another coordinator, whose writes say nothing about the reads from the old one.
+    fn discard_if_rerouted(&mut self, link: &Link) {
+        if link.route_generation() != self.route_generation {
+            self.operations.clear();
+            self.route_generation = link.route_generation();
+        }
+    }
 }
 
 pub enum FetchedOffset {
@@ -61,14 +77,13 @@ impl Offsets {
         Self {
             shared: shared.clone(),
             link: Link::new(shared.clone()),
-            unconfirmed: Vec::new(),
-            invalidated_routes: 0,
+            unconfirmed: UnconfirmedReads::default(),
         }
     }
 
     /// Waits until no open transaction can change the group's offset, and returns it: -1 if there
     /// is none, `None` if there is no response in time.
-    pub async fn committed(&mut self, partition: Partition) -> Option<i64> {
+    pub async fn await_stable(&mut self, partition: Partition) -> Option<i64> {
         let deadline = self
             .shared
             .final_deadline()
@@ -121,8 +136,8 @@ impl Offsets {
         let action = Action::Committed { partition, offset };
         let read = self.shared.complete(called, action, Outcome::Ok);
         if self.shared.is_cluster() {
-            self.discard_reads_if_rerouted();
-            self.unconfirmed.push(read);
+            self.unconfirmed.discard_if_rerouted(&self.link);
+            self.unconfirmed.operations.push(read);
         } else {
             self.shared.add_to_history([read]);
         }
@@ -137,33 +152,36 @@ impl Offsets {
             return true;
         }
 
+        // The topic has a single partition, and the committed offset does not matter.
         let witness = (TopicName(self.shared.prefixed(WITNESS)), 0);
-        let outcome = self.commit(witness, 0, Resend::Forbidden).await;
+        let outcome = self.send_commit(witness, 0, Resend::Restricted).await;
 
-        self.discard_reads_if_rerouted();
-        let reads = std::mem::take(&mut self.unconfirmed);
-        // The reads are empty if they were discarded, and the caller must then read again.
-        let is_confirmed = outcome == Outcome::Ok && !reads.is_empty();
-        if is_confirmed {
-            self.shared.add_to_history(reads);
+        self.unconfirmed.discard_if_rerouted(&self.link);
+        let reads = std::mem::take(&mut self.unconfirmed.operations);
+        let has_reads_to_confirm = !reads.is_empty();
+        if outcome != Outcome::Ok || !has_reads_to_confirm {
+            return false;
         }
-        is_confirmed
+
+        self.shared.add_to_history(reads);
+        true
     }
 
     /// Commits an offset and records the operation.
-    pub async fn set(&mut self, partition: Partition, offset: i64) {
+    pub async fn commit(&mut self, partition: Partition, offset: i64) {
         // In a cluster, a request without a response may be executed long after its retry, and even
         // after the next commit. It is therefore not retried.
         let resend = Resend::allowed_if(!self.shared.is_cluster());
         let topic_partition = self.shared.topic_partition(partition);
 
         let called = self.shared.tick();
-        let outcome = self.commit(topic_partition, offset, resend).await;
+        let outcome = self.send_commit(topic_partition, offset, resend).await;
         self.shared
             .record(called, Action::SetOffset { partition, offset }, outcome);
     }
 
-    async fn commit(
+    /// Sends an OffsetCommit request without recording it in the history.
+    async fn send_commit(
         &mut self,
         (topic, partition_index): (TopicName, i32),
         offset: i64,
@@ -191,15 +209,6 @@ impl Offsets {
             )
             .await;
         result.outcome
-    }
-
-    /// Discards the unconfirmed reads if the coordinator was looked up again since they were made.
-    /// A write to the new coordinator says nothing about the reads from the old one.
-    fn discard_reads_if_rerouted(&mut self) {
-        if self.link.invalidated_routes() != self.invalidated_routes {
-            self.unconfirmed.clear();
-            self.invalidated_routes = self.link.invalidated_routes();
-        }
     }
 }
 

@@ -76,7 +76,7 @@ pub struct Producer {
     shared: Shared,
     link: Link,
     /// Identifies the current incarnation in the history.
-    name: history::Producer,
+    identity: history::Producer,
     transactional_id: Option<TransactionalId>,
     protocol: TxnProtocol,
 
@@ -86,11 +86,11 @@ pub struct Producer {
     sequences: BTreeMap<Partition, i32>,
 
     /// Partitions that the client added to the open transaction.
-    added: BTreeSet<Partition>,
-    /// The value of `added` at the end of the last transaction in which it was not empty.
-    last_added: BTreeSet<Partition>,
+    txn_partitions: BTreeSet<Partition>,
+    /// Partitions of the latest ended transaction that had any. Only [`Self::zombie`] uses them.
+    previous_txn_partitions: BTreeSet<Partition>,
     /// Whether AddOffsetsToTxn has succeeded in the open transaction.
-    offsets_are_added: bool,
+    is_group_added: bool,
 }
 
 impl Producer {
@@ -99,15 +99,15 @@ impl Producer {
         Self {
             shared: shared.clone(),
             link: Link::new(shared.clone()),
-            name: history::Producer { id, incarnation: 0 },
+            identity: history::Producer { id, incarnation: 0 },
             transactional_id: transactional_id.map(TransactionalId),
             protocol,
             producer_id: -1,
             epoch: -1,
             sequences: BTreeMap::new(),
-            added: BTreeSet::new(),
-            last_added: BTreeSet::new(),
-            offsets_are_added: false,
+            txn_partitions: BTreeSet::new(),
+            previous_txn_partitions: BTreeSet::new(),
+            is_group_added: false,
         }
     }
 
@@ -121,16 +121,15 @@ impl Producer {
             link: Link::new(self.shared.clone()),
             transactional_id: self.transactional_id.clone(),
             sequences: self.sequences.clone(),
-            added: self.last_added.clone(),
-            last_added: BTreeSet::new(),
+            txn_partitions: self.previous_txn_partitions.clone(),
+            previous_txn_partitions: BTreeSet::new(),
             ..*self
         }
     }
 
-    /// Returns a partition of the last transaction if the client added any. It is meant for a copy
-    /// from `zombie`, whose `added` has these partitions.
-    pub fn last_partition(&self) -> Option<Partition> {
-        self.added.first().copied()
+    /// Returns a partition to which this producer sends without another AddPartitionsToTxn request.
+    pub fn first_txn_partition(&self) -> Option<Partition> {
+        self.txn_partitions.first().copied()
     }
 
     pub fn is_initialized(&self) -> bool {
@@ -139,7 +138,7 @@ impl Producer {
 
     /// Starts the next incarnation with InitProducerId.
     pub async fn init(&mut self) -> Outcome {
-        self.name.incarnation += 1;
+        self.identity.incarnation += 1;
 
         let request = InitProducerIdRequest::default()
             .with_transactional_id(self.transactional_id.clone())
@@ -165,14 +164,14 @@ impl Producer {
             self.epoch = response.producer_epoch;
             self.sequences.clear();
             self.reset_transaction();
+        }
 
-            if result.has_unknown_attempt {
-                // InitProducerId is not idempotent: the attempt without a response may also have
-                // bumped the epoch, or may still do so. The history gets a separate incarnation for
-                // that attempt, before the one that has succeeded.
-                self.record_init(called, Outcome::Unknown);
-                self.name.incarnation += 1;
-            }
+        // InitProducerId is not idempotent: an attempt without a response may also have bumped the
+        // epoch, or may still do so. The history therefore gets two incarnations, one for that
+        // attempt and the next one for the attempt that has succeeded.
+        if result.outcome == Outcome::Ok && result.has_unknown_attempt {
+            self.record_init(called, Outcome::Unknown);
+            self.identity.incarnation += 1;
         }
 
         self.record_init(called, result.outcome);
@@ -180,7 +179,7 @@ impl Producer {
     }
 
     fn record_init(&self, called: u64, outcome: Outcome) {
-        let producer = self.name;
+        let producer = self.identity;
         self.shared
             .record(called, Action::Init { producer }, outcome);
     }
@@ -213,7 +212,7 @@ impl Producer {
         }
 
         let send = Send {
-            producer: self.name,
+            producer: self.identity,
             txn,
             partition,
             values,
@@ -234,7 +233,7 @@ impl Producer {
         let request = self.produce_request(partition, values)?;
         let leader = Destination::Leader(partition);
         let version = self.version(PRODUCE_VERSIONS);
-        let resend = Resend::allowed_if(self.chooses_to_retry());
+        let resend = Resend::allowed_if(self.resends_by_chance());
 
         let result = self
             .link
@@ -287,7 +286,7 @@ impl Producer {
 
     /// Adds the partition to the transaction if necessary. Returns whether a batch may be sent.
     async fn add_partition(&mut self, partition: Partition) -> bool {
-        if self.protocol == TxnProtocol::Since890 || self.added.contains(&partition) {
+        if self.protocol == TxnProtocol::Since890 || self.txn_partitions.contains(&partition) {
             return true;
         }
 
@@ -301,7 +300,7 @@ impl Producer {
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
 
-        let resend = Resend::allowed_if(self.may_repeat());
+        let resend = Resend::allowed_if(self.is_txn_resend_safe());
         let result = self
             .link
             .call(
@@ -315,7 +314,7 @@ impl Producer {
 
         let is_added = result.outcome == Outcome::Ok;
         if is_added {
-            self.added.insert(partition);
+            self.txn_partitions.insert(partition);
         }
         is_added
     }
@@ -335,7 +334,7 @@ impl Producer {
         };
 
         let action = Action::CommitOffset {
-            producer: self.name,
+            producer: self.identity,
             txn,
             partition,
             offset,
@@ -346,7 +345,7 @@ impl Producer {
 
     /// Adds the group to the transaction if necessary. Returns whether offsets may be sent.
     async fn add_offsets(&mut self) -> bool {
-        if self.protocol == TxnProtocol::Since890 || self.offsets_are_added {
+        if self.protocol == TxnProtocol::Since890 || self.is_group_added {
             return true;
         }
 
@@ -356,7 +355,7 @@ impl Producer {
             .with_producer_epoch(self.epoch)
             .with_group_id(self.shared.group());
 
-        let resend = Resend::allowed_if(self.may_repeat());
+        let resend = Resend::allowed_if(self.is_txn_resend_safe());
         let result = self
             .link
             .call(
@@ -368,8 +367,8 @@ impl Producer {
             )
             .await;
 
-        self.offsets_are_added = result.outcome == Outcome::Ok;
-        self.offsets_are_added
+        self.is_group_added = result.outcome == Outcome::Ok;
+        self.is_group_added
     }
 
     async fn send_offset(&mut self, partition: Partition, offset: i64) -> Outcome {
@@ -389,7 +388,7 @@ impl Producer {
             .with_topics(vec![topic]);
 
         let version = self.version(TXN_OFFSET_COMMIT_VERSIONS);
-        let resend = Resend::allowed_if(self.may_repeat());
+        let resend = Resend::allowed_if(self.is_txn_resend_safe());
         let result = self
             .link
             .call(
@@ -411,7 +410,7 @@ impl Producer {
             .with_producer_epoch(self.epoch)
             .with_committed(commit);
         let version = self.version(END_TXN_VERSIONS);
-        let resend = Resend::allowed_if(self.chooses_to_retry() && self.may_repeat());
+        let resend = Resend::allowed_if(self.resends_by_chance() && self.is_txn_resend_safe());
 
         let called = self.shared.tick();
         let result = self
@@ -432,7 +431,7 @@ impl Producer {
         }
 
         let action = Action::End {
-            producer: self.name,
+            producer: self.identity,
             txn,
             commit,
         };
@@ -442,16 +441,16 @@ impl Producer {
 
     /// Clears the state of the transaction that has ended.
     fn reset_transaction(&mut self) {
-        let added = std::mem::take(&mut self.added);
+        let added = std::mem::take(&mut self.txn_partitions);
         if !added.is_empty() {
-            self.last_added = added;
+            self.previous_txn_partitions = added;
         }
-        self.offsets_are_added = false;
+        self.is_group_added = false;
     }
 
-    /// Returns whether to retry a request without a response. Some requests are not retried, so
-    /// that the history contains unknown outcomes.
-    fn chooses_to_retry(&self) -> bool {
+    /// Decides at random whether to resend a request whose response is lost. A third of them are
+    /// not resent, so that the history contains unknown outcomes.
+    fn resends_by_chance(&self) -> bool {
         !self.shared.one_in(3)
     }
 
@@ -465,7 +464,7 @@ impl Producer {
     ///
     /// Only a new incarnation, which has a new epoch, prevents this. Since KIP-890, each
     /// transaction has its own epoch.
-    fn may_repeat(&self) -> bool {
+    fn is_txn_resend_safe(&self) -> bool {
         self.protocol == TxnProtocol::Since890 || !self.shared.is_cluster()
     }
 

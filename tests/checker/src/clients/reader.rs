@@ -51,6 +51,16 @@ struct Page {
     leader_epoch: Option<i32>,
 }
 
+impl Page {
+    /// Returns whether the page reaches both the high watermark and `end_offset_min`, and the
+    /// partition has no open transaction.
+    fn is_at_stable_end(&self, end_offset_min: i64) -> bool {
+        let is_at_end = self.fetched.next_offset >= self.high_watermark.max(end_offset_min);
+        let is_stable = self.last_stable_offset >= self.high_watermark;
+        is_at_end && is_stable
+    }
+}
+
 impl Reader {
     pub fn new(shared: &Shared) -> Self {
         Self {
@@ -69,8 +79,9 @@ impl Reader {
                 *position = 0;
             }
 
+            // The judge checks that the recorded end offsets never decrease across leaders.
             if self.shared.is_cluster() && self.shared.one_in(10) {
-                self.end_offset(partition).await;
+                self.record_end_offset(partition).await;
             }
 
             let polled = self.poll(partition, isolation, *position).await?;
@@ -116,48 +127,50 @@ impl Reader {
         // A new leader may return an outdated high watermark, at which the read would end too
         // early. ListOffsets fails until the high watermark is current, so read at least up to the
         // end offset that it returns.
-        let end_offset = if self.shared.is_cluster() {
-            self.end_offset(partition).await.unwrap_or(0)
+        let end_offset_min = if self.shared.is_cluster() {
+            self.record_end_offset(partition).await.unwrap_or(0)
         } else {
             0
         };
 
         let mut position = 0;
         let mut records = Vec::new();
-        loop {
-            let Some(page) = self.fetch(partition, isolation, position).await? else {
+        let last_page = loop {
+            let Some(mut page) = self.fetch(partition, isolation, position).await? else {
                 bail!("partition {partition} cannot be read to its end");
             };
-            let is_stuck = page.fetched.next_offset == position;
-            position = page.fetched.next_offset;
-            records.extend(page.fetched.records);
-
-            let is_at_end = position >= page.high_watermark.max(end_offset);
-            let is_stable = page.last_stable_offset >= page.high_watermark;
-            let is_complete = is_at_end && is_stable;
-
-            // An incomplete read is recorded too, so that the judge reports a hanging transaction.
-            if is_complete || (is_stuck && Instant::now() >= self.shared.final_deadline()) {
-                let poll = Poll {
-                    isolation,
-                    partition,
-                    from: 0,
-                    is_final: true,
-                    leader_epoch: page.leader_epoch,
-                    high_watermark: page.high_watermark,
-                    last_stable_offset: page.last_stable_offset,
-                    records,
-                };
-                self.shared.record(called, Action::Poll(poll), Outcome::Ok);
-                return Ok(());
+            records.append(&mut page.fetched.records);
+            if page.is_at_stable_end(end_offset_min) {
+                break page;
             }
 
+            // An incomplete read is recorded too, so that the judge reports a hanging transaction.
+            let is_stuck = page.fetched.next_offset == position;
+            if is_stuck && Instant::now() >= self.shared.final_deadline() {
+                break page;
+            }
+
+            position = page.fetched.next_offset;
             sleep(BACKOFF).await;
-        }
+        };
+
+        let poll = Poll {
+            isolation,
+            partition,
+            from: 0,
+            is_final: true,
+            leader_epoch: last_page.leader_epoch,
+            high_watermark: last_page.high_watermark,
+            last_stable_offset: last_page.last_stable_offset,
+            records,
+        };
+        self.shared.record(called, Action::Poll(poll), Outcome::Ok);
+        Ok(())
     }
 
-    /// Returns the end offset of the partition as ListOffsets reports it for the latest timestamp.
-    async fn end_offset(&mut self, partition: Partition) -> Option<i64> {
+    /// Requests the end offset of the partition with ListOffsets, records it in the history, and
+    /// returns it.
+    async fn record_end_offset(&mut self, partition: Partition) -> Option<i64> {
         let (topic, partition_index) = self.shared.topic_partition(partition);
         let leader = Destination::Leader(partition);
         let build_request =
@@ -238,15 +251,13 @@ impl Reader {
     /// Fails unless the error of a Fetch request is expected in this run. Backs off at a damaged
     /// batch.
     async fn handle_fetch_error(&self, partition: Partition, from: i64, error: i16) -> Result<()> {
-        if error == CORRUPT_MESSAGE && self.shared.expects_damage() {
-            sleep(BACKOFF).await;
-            return Ok(());
-        }
-
-        // The only negative code is UNKNOWN_SERVER_ERROR, which is temporary.
-        // After OFFSET_OUT_OF_RANGE, the judge decides from the history whether records were lost.
-        if error > 0 && error != OFFSET_OUT_OF_RANGE && !is_temporary(error) {
-            bail!("Fetch of partition {partition} from {from}: error {error}");
+        match error {
+            CORRUPT_MESSAGE if self.shared.expects_damage() => sleep(BACKOFF).await,
+            // The judge decides from the history whether records were lost.
+            OFFSET_OUT_OF_RANGE => {}
+            // A later poll may succeed. A negative code stands for an unknown server error.
+            _ if error < 0 || is_temporary(error) => {}
+            _ => bail!("Fetch of partition {partition} from {from}: error {error}"),
         }
         Ok(())
     }

@@ -113,7 +113,7 @@ async fn move_replicas(link: &mut Link, reassignment: &Reassignment) {
         &Destination::AnyBroker,
         ALTER_PARTITION_REASSIGNMENTS_VERSION,
         &request,
-        Resend::Forbidden,
+        Resend::Restricted,
         |response| response.error_code,
     )
     .await;
@@ -131,7 +131,7 @@ async fn elect_preferred_leader(link: &mut Link, reassignment: &Reassignment) {
         &Destination::AnyBroker,
         ELECT_LEADERS_VERSION,
         &request,
-        Resend::Forbidden,
+        Resend::Restricted,
         |response| response.error_code,
     )
     .await;

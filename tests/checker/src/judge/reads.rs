@@ -23,7 +23,7 @@ pub fn judge(index: &Index, findings: &mut Findings) {
     }
     for limit in [&HIGH_WATERMARK, &LAST_STABLE_OFFSET] {
         limits_only_rise(index, limit, findings);
-        nothing_lies_beyond(index, limit, findings);
+        limits_cover_earlier_records(index, limit, findings);
     }
     end_offsets_only_rise(index, findings);
 }
@@ -40,26 +40,31 @@ struct Limit {
 const HIGH_WATERMARK: Limit = Limit {
     name: "high watermark",
     reported: |poll| poll.high_watermark,
-    implied: |poll| {
-        // The last stable offset never exceeds the high watermark. If the response has a larger
-        // one, the high watermark has reached that offset too.
-        if poll.last_stable_offset > poll.high_watermark {
-            poll.last_stable_offset
-        } else {
-            end_of_records(poll)
-        }
-    },
+    implied: implied_high_watermark,
 };
 
 const LAST_STABLE_OFFSET: Limit = Limit {
     name: "last stable offset",
     reported: |poll| poll.last_stable_offset,
-    implied: |poll| match poll.isolation {
+    implied: implied_last_stable_offset,
+};
+
+fn implied_high_watermark(poll: &Poll) -> i64 {
+    // An offset becomes stable only after the high watermark has reached it. A last stable offset
+    // above the reported high watermark therefore shows that the actual one is at least as high.
+    if poll.last_stable_offset > poll.high_watermark {
+        return poll.last_stable_offset;
+    }
+    end_of_records(poll)
+}
+
+fn implied_last_stable_offset(poll: &Poll) -> i64 {
+    match poll.isolation {
         Isolation::Committed => end_of_records(poll),
         // Such a poll may read beyond the last stable offset, so it implies nothing.
         Isolation::Uncommitted => 0,
-    },
-};
+    }
+}
 
 fn end_of_records(poll: &Poll) -> i64 {
     poll.records.last().map_or(0, |(offset, _)| offset + 1)
@@ -136,9 +141,11 @@ fn limits_only_rise(index: &Index, limit: &Limit, findings: &mut Findings) {
     }
 }
 
-/// A poll may return records beyond its own limit: Apache Kafka reads the limit before the records,
-/// so records appended in between are included. Polls that start later must not have a lower limit.
-fn nothing_lies_beyond(index: &Index, limit: &Limit, findings: &mut Findings) {
+/// The limit that a poll reports must cover the records that earlier polls have returned.
+///
+/// The records of the same poll are not checked. Apache Kafka reads the limit before the records,
+/// so a response can include records that were appended in between.
+fn limits_cover_earlier_records(index: &Index, limit: &Limit, findings: &mut Findings) {
     for ((partition, _), polls) in polls_by_leader(index) {
         let implied = spans(&polls, limit.implied);
         for ((_, poll), before) in polls.iter().zip(largest_before(&implied)) {
@@ -168,17 +175,20 @@ fn end_offsets_only_rise(index: &Index, findings: &mut Findings) {
         by_partition.entry(end.partition).or_default().push(*end);
     }
 
-    for (partition, mut ends) in by_partition {
-        let mut lower_bounds = high_watermarks(index, partition);
-        lower_bounds.extend(&ends);
-        ends.sort_by_key(|end| end.operation.called);
+    for (partition, mut lookups) in by_partition {
+        // The end of the partition is observed by polls and by the ListOffsets lookups themselves.
+        let mut observations = high_watermarks(index, partition);
+        observations.extend(&lookups);
 
-        for (end, before) in ends.iter().zip(largest_bounds_before(&ends, lower_bounds)) {
-            if before.is_some_and(|before| before > end.offset) {
+        lookups.sort_by_key(|lookup| lookup.operation.called);
+        let earlier_offsets = largest_observed_before(&lookups, observations);
+
+        for (lookup, before) in lookups.iter().zip(earlier_offsets) {
+            if before.is_some_and(|before| before > lookup.offset) {
                 let text = format!(
                     "partition {partition}: it ends at {} in epoch {}, but {before:?} was \
-     reported earlier",
-                    end.offset, end.leader_epoch
+                     reported earlier",
+                    lookup.offset, lookup.leader_epoch
                 );
                 findings.add(Rule::WatermarkBack, text);
             }
@@ -186,26 +196,29 @@ fn end_offsets_only_rise(index: &Index, findings: &mut Findings) {
     }
 }
 
-/// Returns for each of `ends` the largest bound that was reported before its request began, in the
-/// same or an earlier leader epoch. `ends` must be in the order of their starts.
-fn largest_bounds_before(ends: &[EndOffset], mut bounds: Vec<EndOffset>) -> Vec<Option<i64>> {
-    bounds.sort_by_key(|bound| bound.operation.done);
-    let mut bounds = bounds.into_iter().peekable();
+/// Returns for each lookup the largest offset that was observed before it began, in the same or an
+/// earlier leader epoch. `lookups` must be sorted by their start.
+fn largest_observed_before(
+    lookups: &[EndOffset],
+    mut observations: Vec<EndOffset>,
+) -> Vec<Option<i64>> {
+    observations.sort_by_key(|observation| observation.operation.done);
+    let mut observations = observations.into_iter().peekable();
 
-    // Each request first takes in the bounds that were reported before it began, which also precede
-    // all later requests.
+    // Both lists are traversed once in the order of time. The map covers the observations that had
+    // ended before the current lookup began.
     let mut largest_by_epoch: BTreeMap<i32, i64> = BTreeMap::new();
-    let mut result = Vec::with_capacity(ends.len());
-    for end in ends {
-        let called = end.operation.called;
-        while let Some(bound) = bounds.next_if(|bound| bound.operation.done < called) {
+    let mut result = Vec::with_capacity(lookups.len());
+    for lookup in lookups {
+        let called = lookup.operation.called;
+        while let Some(earlier) = observations.next_if(|next| next.operation.done < called) {
             let largest = largest_by_epoch
-                .entry(bound.leader_epoch)
-                .or_insert(bound.offset);
-            *largest = bound.offset.max(*largest);
+                .entry(earlier.leader_epoch)
+                .or_insert(earlier.offset);
+            *largest = earlier.offset.max(*largest);
         }
 
-        let up_to_epoch = largest_by_epoch.range(..=end.leader_epoch);
+        let up_to_epoch = largest_by_epoch.range(..=lookup.leader_epoch);
         result.push(up_to_epoch.map(|(_, offset)| *offset).max());
     }
     result

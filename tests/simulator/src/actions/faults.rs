@@ -63,8 +63,12 @@ pub async fn crash_repeatedly(node: &Node, crash: Crash) -> bool {
 
     let mut crashes = 0;
     while now() < end && crashes < CRASHES_MAX {
-        if node.process().is_some() && node.ends_within(end - now()).await {
-            crashes += 1;
+        // After a crash, the node has no process until its supervisor has restarted it.
+        if node.process().is_some() {
+            let has_crashed = node.ends_within(end - now()).await;
+            if has_crashed {
+                crashes += 1;
+            }
         }
         sleep(Duration::from_millis(100)).await;
     }
@@ -239,7 +243,12 @@ fn any_volume(cluster: &Cluster) -> Result<VolumeId> {
 pub async fn full_disk(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|_| true)?;
     let volume = *any(&node.volumes)?;
-    let ready_process = node.process().filter(|_| node.is_ready());
+    // A process that has completed its start before the fault needs no restart.
+    let started_process = if node.is_ready() {
+        node.process()
+    } else {
+        None
+    };
 
     let used_bytes = kernel::with(|kernel| kernel.volumes[volume].used_bytes);
     let limit_bytes = Some(any([0, used_bytes, used_bytes + 20_000])?);
@@ -249,8 +258,9 @@ pub async fn full_disk(cluster: &Cluster) -> Result<()> {
     };
     disturb_volume(volume, faults).await?;
 
-    // The processes differ if the node was starting, or has restarted, while the disk was full.
-    if node.process() != ready_process {
+    let may_have_started_on_full_disk = node.process() != started_process;
+    if may_have_started_on_full_disk {
+        // Dropping the hold lets the supervisor start the node again.
         drop(node.stop().await);
     }
     Ok(())
@@ -260,8 +270,9 @@ pub async fn full_disk(cluster: &Cluster) -> Result<()> {
 ///
 /// A failed log directory stays offline, so the operator restarts the node afterwards.
 pub async fn failing_disk(cluster: &Cluster) -> Result<()> {
-    // While another replica has lost data, this volume may have the only complete copy. The
-    // controller would elect a leader without that copy, which is a known limit.
+    // While another replica has lost data, this volume may have the only complete copy. An election
+    // does not wait for a failed log directory, so the new leader would lack records. This is a
+    // known limit, which the simulator avoids.
     ensure!(
         !cluster.has_loss.get(),
         "an election does not wait for a failed log directory (decision 31)"
@@ -274,12 +285,12 @@ pub async fn failing_disk(cluster: &Cluster) -> Result<()> {
         ..Faults::default()
     };
 
+    // While this counter is above 0, the supervisor accepts that the node exits with an error.
     node.failing_disks.update(|count| count + 1);
     disturb_volume(volume, faults).await?;
     let _down = node.stop().await;
 
-    // The supervisor notices an exit only at its next poll. If `failing_disks` were already 0 then,
-    // it would report the exit as a finding.
+    // The supervisor notices an exit only at its next poll, so the counter stays raised until then.
     sleep(Duration::from_secs(1)).await;
     node.failing_disks.update(|count| count - 1);
     Ok(())

@@ -26,32 +26,39 @@ use crate::kernel::{self, Crash, SECTOR_BYTES, Volume, VolumeId};
 use crate::load::is_compacted;
 use crate::node::{Hold, Node, path};
 
-/// Stops or crashes a node. Operators often work on the disks while all brokers are stopped, and
-/// start them in any order.
+/// Stops or crashes a node, and returns its hold after a random downtime.
+///
+/// Operators often work on the disks while all brokers are stopped, and start them in any order.
+/// The other brokers are therefore sometimes stopped too. This is an additional fault, so it occurs
+/// only in a disturbed cluster.
 async fn take_down(cluster: &Cluster, node: &'static Node) -> Hold<'static> {
-    let stops_all = cluster.is_disturbed.get() && fastrand::bool();
-    let others = if stops_all {
+    let stops_all_brokers = cluster.is_disturbed.get() && fastrand::bool();
+    let others = if stops_all_brokers {
         cluster.nodes_where(|other| other.is_broker && other.id != node.id)
     } else {
         Vec::new()
     };
-    let stop_others = join_all(others.into_iter().map(async |other| {
-        wait_up_to(5).await;
-        other.stop().await
-    }));
-    let end_node = async {
-        wait_up_to(5).await;
-        match fastrand::u8(..4) {
-            0 => node.crash(Crash::Kill),
-            1 => node.crash(Crash::PowerLoss),
-            _ => node.stop().await,
-        }
-    };
-    let (down, others_down) = tokio::join!(end_node, stop_others);
+
+    let stop_others = join_all(others.into_iter().map(stop_soon));
+    let (down, others_down) = tokio::join!(stop_or_crash_soon(node), stop_others);
 
     wait_up_to(DURATION_MAX_S).await;
     restart_later(others_down, 20);
     down
+}
+
+async fn stop_soon(node: &'static Node) -> Hold<'static> {
+    wait_up_to(5).await;
+    node.stop().await
+}
+
+async fn stop_or_crash_soon(node: &'static Node) -> Hold<'static> {
+    wait_up_to(5).await;
+    match fastrand::u8(..4) {
+        0 => node.crash(Crash::Kill),
+        1 => node.crash(Crash::PowerLoss),
+        _ => node.stop().await,
+    }
 }
 
 /// Releases each hold in the background, after its own delay of up to `max_s` seconds.
@@ -83,6 +90,7 @@ fn files(volumes: &[VolumeId]) -> Vec<String> {
 
 /// Returns a few or all of the files that a node can restore, all with the same extension.
 fn restorable_files(cluster: &Cluster, node: &Node) -> Result<Vec<String>> {
+    // Segments are listed three times, so that they are chosen more often.
     let suffix = any([
         ".log",
         ".log",
@@ -237,30 +245,39 @@ fn damage_file(path: &str) -> Result<()> {
 /// Damages or removes closed segments of a running broker.
 pub async fn failing_segments(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|node| node.is_broker)?;
-    let mut segments = files(&node.log_dirs);
-    segments.retain(|path| path.ends_with(".log") && !path.contains(METADATA_TOPIC));
-
-    // The paths in a directory are sorted, so a segment is closed if the next one is its sibling.
-    let closed = segments
-        .array_windows()
-        .filter(|[path, next]| Path::new(path).parent() == Path::new(next).parent())
-        .map(|[path, _]| path)
-        .filter(|path| fs::metadata(path).is_ok_and(|file| file.len() >= SECTOR_BYTES as u64));
-    let chosen = some(closed);
+    let chosen = some(closed_segments(node));
     ensure!(!chosen.is_empty(), "there is no closed segment");
 
-    // The running broker may delete a chosen segment, so this action can fail after it has damaged
-    // another one. `run_one` would then start a second loss, unless simulated time has passed.
+    // `run_one` tries another loss if an action fails before any simulated time has passed, because
+    // it assumes that nothing was damaged. This action can fail after its first damage, if the
+    // broker deletes a chosen segment. The sleep prevents a second loss in that case.
     sleep(Duration::from_millis(1)).await;
 
     sync(node);
     for path in chosen.into_iter().take(3) {
-        damage_segment(path)?;
+        damage_segment(&path)?;
     }
     sync(node);
 
     wait_up_to(DURATION_MAX_S).await;
     Ok(())
+}
+
+/// Returns the closed segments of a broker that fill at least one sector, except for those of the
+/// metadata log.
+fn closed_segments(node: &Node) -> Vec<String> {
+    let mut segments = files(&node.log_dirs);
+    segments.retain(|path| path.ends_with(".log") && !path.contains(METADATA_TOPIC));
+
+    let mut closed = Vec::new();
+    for [segment, next] in segments.array_windows() {
+        // The paths are sorted within a directory, and only its last segment is active.
+        let is_closed = Path::new(segment).parent() == Path::new(next).parent();
+        if is_closed && fs::metadata(segment).is_ok_and(|file| file.len() >= SECTOR_BYTES as u64) {
+            closed.push(segment.clone());
+        }
+    }
+    closed
 }
 
 /// Damage to a segment of a running broker.
@@ -355,28 +372,44 @@ pub async fn returned_files(cluster: &Cluster) -> Result<()> {
     let snapshots = old_snapshots(&node.log_dirs).await;
     let _down = take_down(cluster, node).await;
 
-    let mut returned = 0;
+    let mut restored_count = 0;
     for (id, snapshot) in snapshots {
-        for (name, inode) in snapshot.walk() {
-            // The name looks like `/stream-0/00000000000000000000.log`, or like that of an index.
-            // Compacted logs are left out, because an old segment would bring back deleted keys.
-            let path = format!("{}{name}", path(id));
-            let is_segment = name.contains("/000") && !is_compacted(&name[1..]);
-            if !is_segment || fs::exists(&path)? {
-                continue;
-            }
-
-            // The write fails if the directory of the partition no longer exists.
-            if fs::write(&path, snapshot.inode(inode).file.written()).is_ok() {
-                info!("restored {path}");
-                returned += 1;
-            }
-        }
+        restored_count += restore_deleted_segments(id, &snapshot)?;
     }
 
     sync(node);
-    ensure!(returned > 0, "no segment was deleted meanwhile");
+    ensure!(restored_count > 0, "no segment was deleted meanwhile");
     Ok(())
+}
+
+/// Copies the segments and indexes that a volume no longer has from its snapshot. Returns the
+/// number of restored files.
+fn restore_deleted_segments(id: VolumeId, snapshot: &Volume) -> Result<usize> {
+    let mut restored_count = 0;
+    for (name, inode) in snapshot.walk() {
+        // The files of a segment are named after its base offset, which is padded with zeros, as in
+        // `/stream-0/00000000000000000000.log`.
+        let is_segment_file = name.contains("/000");
+        if !is_segment_file {
+            continue;
+        }
+        // In a compacted log, an old segment would bring back deleted keys.
+        if is_compacted(name.trim_start_matches('/')) {
+            continue;
+        }
+        let target = format!("{}{name}", path(id));
+        if fs::exists(&target)? {
+            continue;
+        }
+
+        // The write fails if the directory of the partition no longer exists.
+        let written = fs::write(&target, snapshot.inode(inode).file.written());
+        if written.is_ok() {
+            info!("restored {target}");
+            restored_count += 1;
+        }
+    }
+    Ok(restored_count)
 }
 
 /// Chooses a broker, and some or all of its volumes. A broker that is also a controller keeps its
@@ -460,11 +493,10 @@ pub async fn empty_controllers(cluster: &Cluster) -> Result<()> {
     // If all standby controllers lose their disks, only the leader has the metadata. It is killed
     // too, so that the empty voters may start first and have to wait for it.
     if standby.len() > 1 {
-        let leader_down = cluster
-            .nodes_where(|node| node.id == leader)
-            .into_iter()
-            .map(|node| node.crash(Crash::Kill));
-        restart_later(leader_down, DURATION_MAX_S);
+        for node in cluster.nodes_where(|node| node.id == leader) {
+            let down = node.crash(Crash::Kill);
+            restart_later([down], DURATION_MAX_S);
+        }
     }
 
     let _down: Vec<_> = standby.iter().map(|node| node.crash(Crash::Kill)).collect();

@@ -31,6 +31,9 @@ use crate::node::{CLIENT_PORT, path};
 const STREAMS_MAX: usize = 4;
 const ALTER_CONFIGS_VERSION: i16 = 2;
 const THROTTLE_BYTES_PER_S: i64 = 2000;
+/// The value with which `local.retention.ms` and `local.retention.bytes` follow `retention.ms` and
+/// `retention.bytes`.
+const RETENTION_OF_TOPIC: &str = "-2";
 
 /// Creates a topic with its own producer and checks.
 pub async fn create_topic(cluster: &'static Cluster) -> Result<()> {
@@ -209,29 +212,45 @@ pub async fn change_topic_settings(_: &Cluster) -> Result<()> {
     set_config(&topic, key, any(values)?).await
 }
 
-/// Raises `min.insync.replicas` of a topic or of the cluster for a while. Sometimes it instead sets
-/// the current value as a dynamic setting of one broker.
+/// Changes `min.insync.replicas`. It usually raises the value of a topic or of the cluster for a
+/// while, and otherwise sets the current value on one broker.
 pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
     ensure!(!cluster.has_loss.get(), "the change clears the ELR");
-
-    let resource = if fastrand::bool() {
-        any_topic().await?
-    } else {
-        ConfigResource::new(ResourceKind::Broker, "")
-    };
-    // `delete_topic` may remove a stream meanwhile, and restoring its setting would then never
-    // succeed.
-    ensure!(
-        !resource.name.starts_with("stream"),
-        "the topic may be deleted"
-    );
+    let resource_to_raise = permanent_topic_or_cluster().await?;
 
     if one_in(4) {
-        let node = any(cluster.brokers())?;
-        let broker = ConfigResource::new(ResourceKind::Broker, node.id.to_string());
-        return set_min_isr(&broker, cluster.plan.min_isr).await;
+        set_min_isr_on_one_broker(cluster).await
+    } else {
+        raise_min_isr(cluster, resource_to_raise).await
+    }
+}
+
+/// Chooses the defaults of the cluster, or a topic that no operation deletes.
+async fn permanent_topic_or_cluster() -> Result<ConfigResource> {
+    if !fastrand::bool() {
+        // A broker resource without a name stands for the defaults of the cluster.
+        return Ok(ConfigResource::new(ResourceKind::Broker, ""));
     }
 
+    // `delete_topic` may remove a stream at any time, and restoring its setting would then never
+    // succeed.
+    let topic = any_topic().await?;
+    ensure!(
+        !topic.name.starts_with("stream"),
+        "the topic may be deleted"
+    );
+    Ok(topic)
+}
+
+/// Repeats the value of the plan as a dynamic setting of a broker, so nothing has to be restored.
+async fn set_min_isr_on_one_broker(cluster: &Cluster) -> Result<()> {
+    let node = any(cluster.brokers())?;
+    let broker = ConfigResource::new(ResourceKind::Broker, node.id.to_string());
+    set_min_isr(&broker, cluster.plan.min_isr).await
+}
+
+/// Raises `min.insync.replicas` to the replication factor for a while.
+async fn raise_min_isr(cluster: &Cluster, resource: ConfigResource) -> Result<()> {
     // A request that has failed may still have taken effect, so the value is always restored.
     let raised = set_min_isr(&resource, cluster.plan.replication_factor).await;
     wait_up_to(30).await;
@@ -248,9 +267,12 @@ pub async fn overwrite_settings(cluster: &Cluster) -> Result<()> {
     let node = any(cluster.brokers())?;
     let mut resource =
         AlterConfigsResource::default().with_resource_type(ResourceKind::Broker as i8);
-    // The request for one broker has no settings, and so removes all of them. During a loss, it is
-    // the only choice, because a change of the cluster's `min.insync.replicas` can clear the ELR.
-    if fastrand::bool() || cluster.has_loss.get() {
+
+    // During a loss, the cluster's `min.insync.replicas` must not be written, because that can
+    // clear the ELR.
+    let targets_one_broker = fastrand::bool() || cluster.has_loss.get();
+    if targets_one_broker {
+        // The resource lists no settings, so the request removes all of them.
         resource.resource_name = text(node.id.to_string());
     } else {
         // Without a name, the resource stands for the defaults of the cluster.
@@ -268,6 +290,7 @@ pub async fn overwrite_settings(cluster: &Cluster) -> Result<()> {
     };
     let response = tokio::time::timeout(5 * RETRY_INTERVAL, call).await??;
 
+    // The response has one result, because the request has one resource.
     let error_code = any(response.responses)?.error_code;
     Ok(ottla_client::check(error_code, None)?)
 }
@@ -350,8 +373,8 @@ pub async fn toggle_remote_copies(cluster: &Cluster) -> Result<()> {
     let name = any(cluster.streams.borrow().clone())?.name.clone();
     let topic = ConfigResource::new(ResourceKind::Topic, name);
 
-    // Without copies, the local retention must be that of the whole log, which -2 stands for.
-    let (is_disabled, retention) = any([("true", "-2"), ("false", "1000")])?;
+    // If copies are disabled, the local log must keep the records for the retention of the topic.
+    let (is_disabled, retention) = any([("true", RETENTION_OF_TOPIC), ("false", "1000")])?;
     let settings = [
         ("remote.storage.enable", "true"),
         ("remote.log.copy.disable", is_disabled),

@@ -103,12 +103,8 @@ async fn write_promptly(when: &str, transactional_id: Option<&str>) {
     }
 }
 
-/// Kills a broker and lets it return. Writes must succeed promptly after its return, and with early
-/// fencing also while it is down. The time limits are those of `docs/operating/fast-failover.md`,
-/// with a wide margin.
-///
-/// With early fencing, the controller moves the leaders as soon as the broker's port refuses
-/// connections, instead of waiting for its session to expire.
+/// Kills a broker and lets it return. Writes must succeed promptly after its return. The time
+/// limits are those of `docs/operating/fast-failover.md`, with a wide margin.
 pub async fn failover(cluster: &'static Cluster) -> Result<()> {
     let node =
         any(cluster.nodes_where(|node| !node.is_controller && is_dispensable(cluster, node)))?;
@@ -130,17 +126,7 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
     .await;
     settle().await;
 
-    // The setting is enabled by default, and a run sets it only to disable it.
-    let has_early_fencing = cluster
-        .plan
-        .setting("ottla.broker.early.fencing.enable")
-        .is_none();
-    if has_early_fencing && fastrand::bool() {
-        let _down = node.crash(Crash::Kill);
-        write_promptly("after the end of a broker", None).await;
-    } else {
-        drop(node.relocate());
-    }
+    kill_and_restart(cluster, node).await;
 
     recovery::await_recovery(cluster).await;
     connect()
@@ -149,11 +135,34 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
         .await?;
     write_promptly("after the return of a broker", Some("probe")).await;
 
+    // The result for the topic is ignored, because it may not have been created.
     connect()
         .await?
         .delete_topics(&[&unreplicated.name])
         .await?;
     Ok(())
+}
+
+/// Kills a broker and lets its supervisor restart it, at the same address or at a new one.
+///
+/// With early fencing, the controller moves the leaders as soon as the broker's port refuses
+/// connections. If the broker keeps its address, writes must therefore succeed promptly even while
+/// it is down.
+async fn kill_and_restart(cluster: &Cluster, node: &Node) {
+    // Early fencing is the default, and a plan contains the setting only to disable it.
+    let is_early_fencing_disabled = cluster
+        .plan
+        .setting("ottla.broker.early.fencing.enable")
+        .is_some();
+
+    if !is_early_fencing_disabled && fastrand::bool() {
+        let _down = node.crash(Crash::Kill);
+        write_promptly("after the end of a broker", None).await;
+    } else {
+        // The hold is released at once, so the broker returns immediately with its new address.
+        let down = node.relocate();
+        drop(down);
+    }
 }
 
 /// A node lacks disk space or file descriptors until the others have taken over (decisions 19 and
@@ -227,10 +236,17 @@ pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
     );
     settle().await;
 
+    refuse_connections_briefly(cluster).await?;
+    watch_min_isr(cluster).await
+}
+
+/// Resets the connections of some brokers, and refuses new ones for up to a second.
+async fn refuse_connections_briefly(cluster: &Cluster) -> Result<()> {
     let brokers = some(cluster.nodes_where(|node| !node.is_controller));
     let to: Vec<_> = brokers.iter().map(|node| node.address.get()).collect();
     let mut connections = kernel::with(|kernel| kernel.network.open_connections());
     connections.retain(|connection| to.contains(connection.local.ip()));
+    // A running broker always has connections, so there are none only if no broker was chosen.
     ensure!(!connections.is_empty(), "all brokers are controllers");
 
     kernel::with(|kernel| {
@@ -245,7 +261,11 @@ pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
         effect: Effect::Reject,
     };
     with_rules(vec![reject], wait_up_to(1)).await;
+    Ok(())
+}
 
+/// Polls the partitions for several seconds, and reports a finding if an ISR is below its minimum.
+async fn watch_min_isr(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
     for _ in 0..20 {
         for topic in client.all_topics().await? {
@@ -284,10 +304,15 @@ async fn restart(nodes: Vec<&Node>) {
 /// granted.
 pub async fn maintain(cluster: &'static Cluster) -> Result<()> {
     let attempts = some(cluster.nodes()).into_iter().map(maintain_node);
-    let results = join_all(attempts).await;
+    let mut results = join_all(attempts).await;
 
-    // The procedure has completed if any request was granted.
-    results.into_iter().reduce(Result::or).context("no node")?
+    let is_any_granted = results.iter().any(|result| result.is_ok());
+    if is_any_granted {
+        return Ok(());
+    }
+
+    // All requests have failed, so return the error of the last one.
+    results.pop().context("no node")?
 }
 
 /// Requests maintenance for a node, and restarts the node if that is granted.
@@ -426,13 +451,10 @@ fn set_is_voter(node: &Node, is_voter: bool) {
 
 /// Adds a broker, and lets the balancer move replicas to it during faults.
 pub async fn add_broker(cluster: &'static Cluster) -> Result<()> {
-    // The clients know only the ids up to `BROKER_ID_MAX`. The cluster grows by at most one broker
-    // beyond its initial size.
-    ensure!(
-        cluster.next_broker_id.get() <= BROKER_ID_MAX
-            && cluster.brokers().len() <= cluster.plan.brokers,
-        "there are enough brokers"
-    );
+    // The clients know only the ids up to `BROKER_ID_MAX`.
+    let has_free_id = cluster.next_broker_id.get() <= BROKER_ID_MAX;
+    let has_grown = cluster.brokers().len() > cluster.plan.brokers;
+    ensure!(has_free_id && !has_grown, "there are enough brokers");
 
     let node = cluster.add_broker();
     node.format(&cluster.plan, &[])?;

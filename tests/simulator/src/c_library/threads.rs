@@ -27,11 +27,10 @@ const FUTEX_HASH_SLOTS: u64 = 4096;
 const OPEN_FILES_MAX: u64 = 100_000;
 /// Simulated time that passes when a thread of parking_lot is woken. It keeps runs deterministic.
 ///
-/// When parking_lot releases a lock, it either hands the lock directly to a waiting thread or lets
-/// the threads compete. It hands the lock over if a timer of up to a millisecond has expired. Locks
-/// share these timers by the hash of their addresses, which differ between runs, so the choice
-/// would differ too. After this delay, every timer has expired, and parking_lot always hands the
-/// lock over.
+/// When parking_lot releases a lock, it hands the lock directly to a waiting thread only if a
+/// fairness timer of up to a millisecond has expired. The timer is selected by the address of the
+/// lock, which differs between runs. This delay lets every timer expire, so the address does not
+/// matter.
 const PARKING_LOT_WAKE: Duration = Duration::from_millis(1);
 
 type Routine = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
@@ -72,7 +71,8 @@ replace! {
         Ok(with(|_| pthread_join(handle, result)))
     }
 
-    /// The arguments have the types of those of `futex`.
+    /// The meaning of the arguments depends on the call. They are declared with the types that
+    /// `SYS_futex` needs, and are cast for the other calls.
     fn syscall(
         number: i64,
         first: *mut u32,
@@ -83,8 +83,16 @@ replace! {
         sixth: usize,
     ) -> isize {
         match number {
-            libc::SYS_futex => futex(first, second as i32, third as u32, fourth),
-            libc::SYS_getrandom => Ok(getrandom(first.cast(), second, 0).cast_unsigned()),
+            libc::SYS_futex => {
+                let operation = second as i32;
+                let value = third as u32;
+                futex(first, operation, value, fourth)
+            }
+            libc::SYS_getrandom => {
+                let buffer = first.cast::<u8>();
+                let len = second;
+                Ok(getrandom(buffer, len, 0).cast_unsigned())
+            }
             libc::SYS_statx => {
                 let fd = first.addr() as i32;
                 let result = &mut *(fifth as *mut libc::statx);
@@ -96,7 +104,7 @@ replace! {
 
     /// All threads run on core 0.
     fn sched_getcpu() -> i32 {
-        Ok(())
+        Ok(0_i32)
     }
 
     fn sched_yield() -> i32 {
@@ -208,24 +216,40 @@ fn until(deadline: &timespec) -> Duration {
     duration(deadline).saturating_sub(now)
 }
 
-/// Keeps all threads that start later on one real core, where a switch between them is several
-/// times faster. `index` counts the permitted cores; without it, the current one is used. A failure
-/// only costs time.
+/// Keeps all threads that start later on one real core, and tunes the real kernel for fast switches
+/// between them. Errors are ignored, because they only make the simulation slower.
+///
+/// The caller is not a simulated thread, so the replaced functions call their originals.
 pub fn stay_on_core(index: Option<usize>) {
+    pin_to_core(index);
+    enlarge_futex_table();
+    disable_wakeup_preemption();
+}
+
+/// Restricts the thread to the permitted core with this index, or else to its current core. A
+/// switch between threads is several times faster on a single core.
+fn pin_to_core(index: Option<usize>) {
     // SAFETY: the pointers refer to local variables, and an empty set consists of zeros.
     unsafe {
         let mut set: cpu_set_t = std::mem::zeroed();
         sched_getaffinity(0, size_of_val(&set), &raw mut set);
         let permitted = (0..libc::CPU_SETSIZE as usize).filter(|core| libc::CPU_ISSET(*core, &set));
-        let core = index.and_then(|index| permitted.cycle().nth(index));
+        // An index beyond the last permitted core wraps around.
+        let requested_core = index.and_then(|index| permitted.cycle().nth(index));
+        // `sched_getcpu` returns -1 after a failure, and core 0 is then used.
+        let current_core = sched_getcpu().max(0) as usize;
 
         libc::CPU_ZERO(&mut set);
-        // `sched_getcpu` returns -1 after a failure, and core 0 is then used.
-        libc::CPU_SET(core.unwrap_or(sched_getcpu().max(0) as usize), &mut set);
+        libc::CPU_SET(requested_core.unwrap_or(current_core), &mut set);
         libc::sched_setaffinity(0, size_of_val(&set), &raw const set);
+    }
+}
 
-        // The threads of crashed processes wait on futexes forever. Since Linux 6.17, a process has
-        // its own futex hash table with only 16 buckets by default, which these threads would fill.
+/// The threads of crashed processes wait on futexes forever. Since Linux 6.17, a process has its
+/// own futex hash table with only 16 buckets by default, which these threads would fill.
+fn enlarge_futex_table() {
+    // SAFETY: this option takes only integers.
+    unsafe {
         libc::prctl(
             PR_FUTEX_HASH,
             PR_FUTEX_HASH_SET_SLOTS,
@@ -233,12 +257,14 @@ pub fn stay_on_core(index: Option<usize>) {
             0_u64,
             0_u64,
         );
+    }
+}
 
-        // A woken thread then does not preempt the previous one, which is about to wait.
-        libc::sched_setscheduler(
-            0,
-            libc::SCHED_BATCH,
-            &libc::sched_param { sched_priority: 0 },
-        );
+/// Prevents a woken thread from preempting the thread that has woken it and is about to wait.
+fn disable_wakeup_preemption() {
+    let parameters = libc::sched_param { sched_priority: 0 };
+    // SAFETY: the pointer refers to a local variable.
+    unsafe {
+        libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const parameters);
     }
 }

@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use ottla_storage::batch::BatchHeader;
 use tokio::time::sleep;
 
@@ -118,7 +118,9 @@ fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     };
     let offsets: BTreeMap<_, _> = text.lines().filter_map(parse).collect();
 
-    let is_complete = text.lines().nth(1) == Some(&offsets.len().to_string());
+    let declared_count = text.lines().nth(1);
+    let actual_count = offsets.len().to_string();
+    let is_complete = declared_count == Some(actual_count.as_str());
     if is_complete {
         offsets
     } else {
@@ -182,7 +184,8 @@ impl Promise {
     }
 }
 
-/// Checks that each log is synced up to its recovery point and its cleaner offset.
+/// Checks that each log in a checkpoint is synced up to its recovery point and its cleaner offset.
+/// After a clean shutdown, which skips the next recovery, these logs must be synced completely.
 fn check_volume(volume: &Volume) -> Result<()> {
     let has_clean_shutdown = entry(volume, CLEAN_SHUTDOWN).is_some();
 
@@ -210,35 +213,49 @@ fn check_volume(volume: &Volume) -> Result<()> {
 
 /// Checks that the files of a log are synced as far as promised.
 fn check_log(volume: &Volume, log: &Inode, promise: &Promise) -> Result<()> {
-    let offset = promise.offset;
-
-    // Recovery starts with the segment that contains the offset. Base offsets in file names have a
-    // fixed width, so they can be compared as text.
-    let first_recovered = log
-        .entries
-        .keys()
-        .filter_map(|name| name.strip_suffix(".log"))
-        .rfind(|base| base.parse().is_ok_and(|base: i64| base <= offset));
-
     for (name, id) in &log.entries {
         let file = &volume.inode(*id).file;
-        let Some(position) = file.first_unsynced_byte() else {
+        let Some(unsynced_position) = file.first_unsynced_byte() else {
             continue;
         };
 
         match name.split_once('.') {
             Some((_, "log")) => {
-                let batch = batch_at(file, position).filter(|batch| batch.base_offset < offset);
-                ensure!(batch.is_none(), "{name} has the unsynced {batch:?}");
+                let promised_batch = batch_at(file, unsynced_position)
+                    .filter(|batch| batch.base_offset < promise.offset);
+                if promised_batch.is_some() {
+                    bail!("{name} has the unsynced {promised_batch:?}");
+                }
             }
-            Some((base, "index" | "timeindex" | "txnindex")) if promise.covers_indexes => {
-                let is_recovered = first_recovered.is_none_or(|first| base >= first);
-                ensure!(is_recovered, "{name} is not synced");
+            Some((segment, "index" | "timeindex" | "txnindex")) if promise.covers_indexes => {
+                // An index may be unsynced only if the next start would rebuild it.
+                let would_be_rebuilt = recovery_includes(log, promise.offset, segment);
+                ensure!(would_be_rebuilt, "{name} is not synced");
             }
             _ => {}
         }
     }
     Ok(())
+}
+
+/// Returns whether a recovery from `offset` includes a segment, given by its file name without the
+/// extension. Recovery starts with the segment that contains the offset.
+fn recovery_includes(log: &Inode, offset: i64, segment: &str) -> bool {
+    let first_segment = log
+        .entries
+        .keys()
+        .filter_map(|name| name.strip_suffix(".log"))
+        .rfind(|stem| {
+            stem.parse()
+                .is_ok_and(|base_offset: i64| base_offset <= offset)
+        });
+
+    match first_segment {
+        // The names are base offsets with a fixed width, so they can be compared as text.
+        Some(first_segment) => segment >= first_segment,
+        // The whole log lies after the offset.
+        None => true,
+    }
 }
 
 /// Returns the header of the batch that contains a byte of a segment.

@@ -46,96 +46,8 @@ pub async fn watch_for_busy_loops(cluster: &Cluster) {
     }
 }
 
-/// Deletes all topics of the clients, and waits until nothing is left of them.
-pub async fn check(cluster: &Cluster) -> Result<()> {
-    // If the brokers crash while they delete a topic, its objects may remain in the store. Topics
-    // that were deleted during the faults are therefore not checked, only those that still exist.
-    let topics = connect().await?.all_topics().await?;
-    let topic_ids: Vec<_> = topics
-        .iter()
-        .map(|topic| uuid_to_string(topic.id))
-        .collect();
-
-    info!("deleting all topics");
-    must("delete the topics", async || delete_client_topics().await).await;
-
-    let old_files = files(cluster);
-    must("release all resources", async || {
-        check_files(cluster, &old_files)?;
-        cluster.nodes().into_iter().try_for_each(check_node)?;
-        check_store(cluster.store, &topic_ids)
-    })
-    .await;
-    Ok(())
-}
-
-async fn delete_client_topics() -> Result<()> {
-    let client = connect().await?;
-    for topic in client.all_topics().await? {
-        if !topic.name.starts_with("__") {
-            any_result(client.delete_topics(&[&topic.name]).await?)?;
-        }
-    }
-    Ok(())
-}
-
-/// Checks that no segment of a client's topic and no temporary file remains.
-fn check_files(cluster: &Cluster, old_files: &BTreeSet<String>) -> Result<()> {
-    for file in files(cluster) {
-        let is_internal = file.contains("/__");
-        let is_temporary = TEMPORARY_SUFFIXES
-            .iter()
-            .any(|suffix| file.ends_with(suffix));
-        let is_leaked = if is_internal {
-            // The internal logs keep creating temporary files, so only the old ones count.
-            is_temporary && old_files.contains(&file)
-        } else {
-            is_temporary || file.ends_with(".log")
-        };
-
-        // A node keeps these files for the operator on purpose: stray replicas, and the copies of
-        // files that a repair has replaced.
-        let is_set_aside = file.contains("-stray") || file.contains("quarantine");
-        ensure!(!is_leaked || is_set_aside, "{file} still exists");
-    }
-    Ok(())
-}
-
-/// Checks that the object store has no object of these topics.
-fn check_store(store: VolumeId, topic_ids: &[String]) -> Result<()> {
-    let mut objects = kernel::with(|kernel| kernel.volumes[store].walk());
-
-    // A known leak is ignored: a former leader is still uploading an object, the new leader tries
-    // to delete it and finds nothing, and then the upload completes.
-    kernel::with(|kernel| {
-        let failed_removals = &kernel.volumes[store].failed_removals;
-        objects.retain(|(path, _)| !failed_removals.contains(path));
-    });
-
-    // Names with `#` are incomplete uploads, which only a store in a file system shows.
-    let object = objects.iter().find(|(path, _)| {
-        let is_object = path.contains('.') && !path.contains('#');
-        is_object && topic_ids.iter().any(|id| path.contains(id))
-    });
-    ensure!(object.is_none(), "the store still has {object:?}");
-    Ok(())
-}
-
-/// Returns the paths of the files and directories of all nodes.
-fn files(cluster: &Cluster) -> BTreeSet<String> {
-    let mut files = BTreeSet::new();
-    for node in cluster.nodes() {
-        for &volume in &node.volumes {
-            let root = path(volume);
-            let entries = kernel::with(|kernel| kernel.volumes[volume].walk());
-            files.extend(entries.into_iter().map(|(file, _)| format!("{root}{file}")));
-        }
-    }
-    files
-}
-
 /// Checks that no transaction is open and no throttle is set.
-pub async fn check_state(cluster: &Cluster) -> Result<()> {
+pub async fn check_transactions_and_throttles(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
 
     let transactions = client
@@ -168,6 +80,102 @@ pub async fn check_state(cluster: &Cluster) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Deletes all topics of the clients, and waits until nothing is left of them.
+pub async fn check_topic_deletion(cluster: &Cluster) -> Result<()> {
+    // The object store is searched only for the topics that exist now. A topic that was deleted
+    // during the faults may have left objects, because a crash can interrupt the deletion.
+    let topics = connect().await?.all_topics().await?;
+    let topic_ids: Vec<_> = topics
+        .iter()
+        .map(|topic| uuid_to_string(topic.id))
+        .collect();
+
+    info!("deleting all topics");
+    must("delete the topics", async || delete_client_topics().await).await;
+
+    // The internal logs keep creating temporary files. Such a file is a leak only if it exists now
+    // and never disappears.
+    let old_files = files(cluster);
+    must("release all resources", async || {
+        check_files(cluster, &old_files)?;
+        cluster.nodes().into_iter().try_for_each(check_node)?;
+        check_store(cluster.store, &topic_ids)
+    })
+    .await;
+    Ok(())
+}
+
+async fn delete_client_topics() -> Result<()> {
+    let client = connect().await?;
+    for topic in client.all_topics().await? {
+        if !topic.name.starts_with("__") {
+            any_result(client.delete_topics(&[&topic.name]).await?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no segment and no temporary file of a client's topic remains, and that the internal
+/// logs have removed the temporary files among `old_files`.
+fn check_files(cluster: &Cluster, old_files: &BTreeSet<String>) -> Result<()> {
+    for file in files(cluster) {
+        let is_internal = file.contains("/__");
+        let is_temporary = TEMPORARY_SUFFIXES
+            .iter()
+            .any(|suffix| file.ends_with(suffix));
+        let is_leaked = if is_internal {
+            is_temporary && old_files.contains(&file)
+        } else {
+            is_temporary || file.ends_with(".log")
+        };
+
+        // A node keeps these files for the operator on purpose: stray replicas, and the copies of
+        // files that a repair has replaced.
+        let is_set_aside = file.contains("-stray") || file.contains("quarantine");
+        ensure!(!is_leaked || is_set_aside, "{file} still exists");
+    }
+    Ok(())
+}
+
+/// Checks that the object store has no object of these topics.
+fn check_store(store: VolumeId, topic_ids: &[String]) -> Result<()> {
+    let mut objects = kernel::with(|kernel| kernel.volumes[store].walk());
+
+    // A known leak is ignored: a former leader is still uploading an object, the new leader tries
+    // to delete it and finds nothing, and then the upload completes.
+    kernel::with(|kernel| {
+        let failed_removals = &kernel.volumes[store].failed_removals;
+        objects.retain(|(path, _)| !failed_removals.contains(path));
+    });
+
+    let leaked = objects
+        .iter()
+        .find(|(path, _)| is_complete_object(path) && topic_ids.iter().any(|id| path.contains(id)));
+    ensure!(leaked.is_none(), "the store still has {leaked:?}");
+    Ok(())
+}
+
+/// The simulated store is a file system. Unlike a real object store, it also lists directories,
+/// which have no extension, and incomplete uploads, which have a `#` in their names.
+fn is_complete_object(path: &str) -> bool {
+    let has_extension = path.contains('.');
+    let is_incomplete_upload = path.contains('#');
+    has_extension && !is_incomplete_upload
+}
+
+/// Returns the paths of the files and directories of all nodes.
+fn files(cluster: &Cluster) -> BTreeSet<String> {
+    let mut files = BTreeSet::new();
+    for node in cluster.nodes() {
+        for &volume in &node.volumes {
+            let root = path(volume);
+            let entries = kernel::with(|kernel| kernel.volumes[volume].walk());
+            files.extend(entries.into_iter().map(|(file, _)| format!("{root}{file}")));
+        }
+    }
+    files
 }
 
 /// Checks the descriptors and the heap memory of an idle node.

@@ -3,9 +3,8 @@
 //! `must` retries a check, and fails the run if it never passes. Other terms:
 //!
 //! - A scrub verifies the stored batches of replicas, and reports damaged ranges of offsets.
-//! - A repair fetches a damaged range from another replica. If none has it, an operator must accept
-//!   the loss, which gives up these records.
-//! - A loss in the sense of `await_repair` is an injected fault that destroys data of one node.
+//! - A repair fetches a damaged range from another replica. If none has it, the range is
+//!   unrepairable. An operator must then accept its loss, which gives up these records.
 //! - A directive is a stored instruction for the balancer, which moves replicas between brokers.
 //! - ELR stands for the eligible leader replicas of KIP-966.
 
@@ -91,8 +90,8 @@ async fn check_metadata_and_update_voters(cluster: &Cluster, client: &Client) ->
     Ok(())
 }
 
-/// Waits until the cluster has repaired a loss, and a scrub finds no damage. The scrub stands in
-/// for the weekly pass of the background scrubber.
+/// Waits until the cluster has recovered from a fault that destroyed data of one node, and a scrub
+/// finds no damage. The scrub stands in for the weekly pass of the background scrubber.
 pub async fn await_repair(cluster: &Cluster) {
     // During other faults, the damaged replica may have had the only copy of records that were
     // never committed. No replica can repair these records, so an operator must accept their loss.
@@ -101,8 +100,8 @@ pub async fn await_repair(cluster: &Cluster) {
         must("refill the ISRs", async || {
             check_nodes(cluster, None)?;
             let client = connect().await?;
-            let losses = plan_losses(&client).await?;
-            repairs::accept_losses(&client, &losses).await?;
+            let ranges = unrepairable_ranges(&client).await?;
+            repairs::accept_losses(&client, &ranges).await?;
             check_partitions(cluster, &client, None).await
         })
         .await;
@@ -113,7 +112,7 @@ pub async fn await_repair(cluster: &Cluster) {
 }
 
 /// Cuts the power of all nodes, which may lose acknowledged records. The cluster must recover, and
-/// its replicas must agree. Only replicated topics may need an operator who accepts a loss.
+/// its replicas must agree.
 pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     join_all(cluster.nodes().into_iter().map(async |node| {
         let _down = node.crash(Crash::PowerLoss);
@@ -121,18 +120,36 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     }))
     .await;
 
+    let blackout = recover_from_blackout(cluster).await;
+
+    let compares_compacted_topics = !compacted_replicas_may_differ(cluster, &blackout).await?;
+    super::replicas::compare_batches(|topic| compares_compacted_topics || !is_compacted(topic))
+        .await
+        .context("after a blackout")
+}
+
+/// What the recovery from a blackout has found.
+struct Blackout {
+    /// Whether a compacted log had an unrepairable range.
+    has_dropped_keys: bool,
+}
+
+/// Waits until the cluster is healthy again. Meanwhile, it accepts the loss of unrepairable ranges
+/// as an operator would.
+async fn recover_from_blackout(cluster: &Cluster) -> Blackout {
+    // The flag is shared by all attempts, because a range disappears when its loss is accepted.
     let has_dropped_keys = Cell::new(false);
     must("recover from a blackout", async || {
         check_nodes(cluster, None)?;
         let client = connect().await?;
 
-        let losses = plan_losses(&client).await?;
-        if losses.iter().any(|row| is_compacted(&row.offsets.topic)) {
+        let ranges = unrepairable_ranges(&client).await?;
+        if ranges.iter().any(|row| is_compacted(&row.offsets.topic)) {
             has_dropped_keys.set(true);
         }
         // With a single replica, the broker must recover without an operator.
         if cluster.plan.replication_factor > 1 {
-            repairs::accept_losses(&client, &losses).await?;
+            repairs::accept_losses(&client, &ranges).await?;
         }
 
         check_partitions(cluster, &client, None).await?;
@@ -141,24 +158,29 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     .await;
     await_recovery(cluster).await;
 
-    // The replicas of compacted topics are not compared in two cases, in which they may differ:
-    //
-    // - A compacted log had a range that the repair could not restore, and tombstones expire. The
-    //   repair cannot use an outdated replica then (decision 4).
-    // - ELR is disabled, so the controller has elected leaders without comparing their logs.
+    Blackout {
+        has_dropped_keys: has_dropped_keys.get(),
+    }
+}
+
+/// Returns whether a known limit permits differences between the replicas of compacted topics.
+async fn compacted_replicas_may_differ(cluster: &Cluster, blackout: &Blackout) -> Result<bool> {
+    // If tombstones expire, a repair cannot restore a range from an outdated replica (decision 4).
     let tombstones_expire = cluster
         .plan
         .setting("log.cleaner.delete.retention.ms")
         .is_some();
-    let may_differ = (has_dropped_keys.get() && tombstones_expire)
-        || feature_level("eligible.leader.replicas.version").await? == 0;
-    super::replicas::compare_batches(|topic| !(may_differ && is_compacted(topic)))
-        .await
-        .context("after a blackout")
+    if blackout.has_dropped_keys && tombstones_expire {
+        return Ok(true);
+    }
+
+    // Without ELR, the controller has elected leaders without comparing their logs.
+    let elr_level = feature_level("eligible.leader.replicas.version").await?;
+    Ok(elr_level == 0)
 }
 
 /// Returns the damaged ranges whose loss an operator would have to accept.
-async fn plan_losses(client: &Client) -> Result<Vec<repairs::DamageRow>> {
+async fn unrepairable_ranges(client: &Client) -> Result<Vec<repairs::DamageRow>> {
     let all = repairs::Selection::new(client, &[], &[]).await?;
     let report = repairs::damage(client, &all).await?;
     Ok(repairs::plan_losses(&all, &report.damage))
@@ -178,20 +200,22 @@ pub async fn check_scrub() -> Result<()> {
     Ok(())
 }
 
-/// Checks a cluster in which one node is down.
+/// Checks a cluster in which one node is down: the health check must notice it, the other replicas
+/// must have taken over, and writes must succeed.
 pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
     check_nodes(cluster, Some(absent.id))?;
     let client = connect().await?;
     let state = State::read(&client).await?;
 
-    let hosted: Vec<_> = state
+    let hosted_partitions: Vec<_> = state
         .topics
         .iter()
         .flat_map(|topic| &topic.partitions)
         .filter(|partition| partition.replicas.contains(&absent.id))
         .collect();
+
     // The health check need not notice a node that has no replica and no vote.
-    let is_needed = !hosted.is_empty() || absent.is_voter.get();
+    let is_needed = !hosted_partitions.is_empty() || absent.is_voter.get();
     let health = Health::of(&state);
     if is_needed {
         ensure!(
@@ -210,7 +234,10 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
 
     // If the absent node was the last eligible replica of a partition, that partition has no leader
     // until the node returns, and the remaining checks cannot pass.
-    if hosted.iter().all(|partition| partition.leader.is_some()) {
+    if hosted_partitions
+        .iter()
+        .all(|partition| partition.leader.is_some())
+    {
         check_partitions(cluster, &client, Some(absent.id)).await?;
         write_to_all_partitions(None).await?;
     }

@@ -8,25 +8,29 @@ use memmap2::MmapMut;
 
 /// The unit that a disk writes atomically.
 pub const SECTOR_BYTES: usize = 512;
+/// The choices for the probability that an unsynced sector survives a power loss.
+const SURVIVAL_PERCENTS: [u8; 5] = [0, 50, 90, 100, 100];
 
 #[derive(Clone, Default)]
 struct Content {
-    /// The rest of the file consists of zeros.
+    /// The start of the file. The rest consists of zeros, which take no memory.
     written: Vec<u8>,
+    /// The length of the whole file.
     len: usize,
 }
 
 impl Content {
     /// Fills `buffer` up to the end of the file, and returns the number of bytes.
     fn read(&self, position: usize, buffer: &mut [u8]) -> usize {
-        let len = buffer.len().min(self.len.saturating_sub(position));
-        let written = self.written.get(position..).unwrap_or_default();
+        let remaining_len = self.len.saturating_sub(position);
+        let read_len = buffer.len().min(remaining_len);
 
         // The requested range may begin in the written bytes and continue in the implicit zeros.
-        let (front, zeros) = buffer[..len].split_at_mut(len.min(written.len()));
-        front.copy_from_slice(&written[..front.len()]);
-        zeros.fill(0);
-        len
+        let written = self.written.get(position..).unwrap_or_default();
+        let copied_len = read_len.min(written.len());
+        buffer[..copied_len].copy_from_slice(&written[..copied_len]);
+        buffer[copied_len..read_len].fill(0);
+        read_len
     }
 }
 
@@ -130,30 +134,28 @@ impl File {
 
     /// Replaces the content with one that the disk may have after a power loss.
     ///
-    /// The length and the data reach the disk independently. The file gets its synced length, its
-    /// current length or, if it has grown, one in between. Each unsynced sector either has the new
-    /// bytes, or keeps the synced ones, which are zeros beyond the synced length.
+    /// The length and the data reach the disk independently. Each unsynced sector either has the
+    /// new bytes, or keeps the synced ones, which are zeros beyond the synced length.
     pub(super) fn lose_power(&mut self, random: &mut Rng) {
         self.is_cached = false;
-        let Some(from) = self.dirty_from else { return };
-
-        let old_len = self.synced.len;
-        let new_len = self.current.len;
-        let len = match random.u8(..3) {
-            0 if old_len < new_len => random.usize(old_len..=new_len),
-            1 => new_len,
-            _ => old_len,
+        let Some(dirty_from) = self.dirty_from else {
+            return;
         };
+        let len = self.choose_surviving_len(random);
 
         // Start with the bytes on the disk, and make room for the new ones that fit into `len`.
         let mut written = self.synced.written.clone();
-        let written_len = written.len().max(self.current.written.len());
-        written.resize(written_len.min(len), 0);
+        let written_end = written.len().max(self.current.written.len());
+        written.resize(written_end.min(len), 0);
 
-        let kept_percent = [0, 50, 90, 100, 100][random.usize(..5)];
+        // One probability applies to the whole file, so that losing all sectors and keeping all of
+        // them are both common.
+        let survival_percent = SURVIVAL_PERCENTS[random.usize(..SURVIVAL_PERCENTS.len())];
+        let first_dirty_sector = dirty_from / SECTOR_BYTES;
         let sectors = written.chunks_mut(SECTOR_BYTES).enumerate();
-        for (index, sector) in sectors.skip(from / SECTOR_BYTES) {
-            if random.u8(..100) < kept_percent {
+        for (index, sector) in sectors.skip(first_dirty_sector) {
+            let has_reached_disk = random.u8(..100) < survival_percent;
+            if has_reached_disk {
                 self.current.read(index * SECTOR_BYTES, sector);
             }
         }
@@ -161,5 +163,16 @@ impl File {
         // The surviving content is now both in the page cache and on the disk.
         self.current = Content { written, len };
         self.sync();
+    }
+
+    /// Chooses the length of the file after a power loss: the synced length, the current length or,
+    /// if the file has grown, one in between.
+    fn choose_surviving_len(&self, random: &mut Rng) -> usize {
+        let has_grown = self.synced.len < self.current.len;
+        match random.u8(..3) {
+            0 if has_grown => random.usize(self.synced.len..=self.current.len),
+            1 => self.current.len,
+            _ => self.synced.len,
+        }
     }
 }

@@ -128,9 +128,13 @@ fn volume_name(volume: VolumeId) -> String {
 
 /// Ends the calling process, and never returns, if it has a pending crash and this call is a crash
 /// point.
+///
+/// Nearly all calls are appends, so a uniform choice of crash points would hardly ever interrupt a
+/// rare step, such as the renames at the end of a compaction. A step is therefore identified by a
+/// pair of consecutive calls, and its n-th occurrence is a crash point with a probability of
+/// 1 / (4 n).
 fn crash_if_due(call: FileCall, location: &Location<'_>) {
     let crash = with(|kernel| {
-        // The n-th occurrence of a pair of calls is a crash point with a probability of 1 / (4 n).
         let occurrences = kernel.count_call_pair(call, location);
         let is_crash_point = kernel.random.u32(..4 * occurrences) == 0;
         if is_crash_point {
@@ -155,6 +159,7 @@ fn crash_if_due(call: FileCall, location: &Location<'_>) {
 /// of `.index` files have the same signature, in any partition and segment.
 fn signature(call: FileCall, location: &Location<'_>) -> u64 {
     let name = location.label.rsplit('/').next().unwrap_or_default();
+    // Other parts, such as numbers and unique ids, would give each file its own signature.
     let extensions = name
         .split('.')
         .skip(1)
@@ -180,10 +185,6 @@ impl Kernel {
 
     /// Counts the pair of `signature`s of the thread's previous call and this one, and returns how
     /// often it has occurred.
-    ///
-    /// Nearly all calls are appends, so a uniform choice of crash points would hardly ever
-    /// interrupt a rare step, such as the renames at the end of a compaction. With these counts,
-    /// crashes prefer rare pairs.
     fn count_call_pair(&mut self, call: FileCall, location: &Location<'_>) -> u32 {
         let current = signature(call, location);
         let previous = std::mem::replace(&mut self.thread().last_file_call, current);
@@ -348,15 +349,11 @@ impl Kernel {
 
     /// Reads at `position`, or else at the position of the descriptor.
     pub fn read(&mut self, fd: Fd, position: Option<usize>, buffer: &mut [u8]) -> Result<usize> {
-        let &mut OpenFile {
-            volume,
-            inode,
-            position: current,
-            ..
-        } = self.file(fd)?;
-        let start = position.unwrap_or(current);
+        let file = self.file(fd)?;
+        let (volume_id, inode_id) = (file.volume, file.inode);
+        let start = position.unwrap_or(file.position);
 
-        let len = self.volumes[volume].update(inode, |inode| {
+        let len = self.volumes[volume_id].update(inode_id, |inode| {
             inode.file.is_cached = true;
             if inode.is_directory {
                 return Err(Errno::EISDIR);
@@ -381,9 +378,9 @@ impl Kernel {
     /// the part that fits.
     pub fn write(&mut self, fd: Fd, position: Option<usize>, bytes: &[u8]) -> Result<usize> {
         let &mut OpenFile {
-            volume,
-            inode,
-            position: current,
+            volume: volume_id,
+            inode: inode_id,
+            position: descriptor_position,
             flags,
             ..
         } = self.file(fd)?;
@@ -395,20 +392,22 @@ impl Kernel {
         }
 
         let now = self.wall_clock();
-        let volume = &mut self.volumes[volume];
-        let start = if flags & O_APPEND == 0 {
-            position.unwrap_or(current)
+        let volume = &mut self.volumes[volume_id];
+        let is_append = flags & O_APPEND != 0;
+        let start = if is_append {
+            volume.inode(inode_id).file.len()
         } else {
-            volume.inode(inode).file.len()
+            position.unwrap_or(descriptor_position)
         };
+
         // The file can fill the blocks that it already has, and all free ones.
-        let end_max = volume.inode(inode).allocated_bytes() + volume.free_bytes();
+        let end_max = volume.inode(inode_id).allocated_bytes() + volume.free_bytes();
         let len = bytes.len().min(end_max.saturating_sub(start));
         if len == 0 {
             return Err(Errno::ENOSPC);
         }
 
-        volume.update(inode, |inode| {
+        volume.update(inode_id, |inode| {
             inode.file.write(start, &bytes[..len]);
             inode.modified = now;
         });
@@ -479,8 +478,9 @@ impl Kernel {
 
     pub fn remove(&mut self, location: &Location<'_>, is_directory: bool) -> Result<()> {
         if let Err(errno) = self.check_removal(location, is_directory) {
-            // The check for leaked objects excuses a file whose removal came before its upload had
-            // completed.
+            // A volume also serves as the object store of tiered storage. A new leader may try to
+            // delete an object that the former leader is still uploading, and the object then
+            // remains. The path is recorded, so that `checks::leaks` can ignore this known leak.
             if errno == Errno::ENOENT {
                 let path = format!("/{}", location.label);
                 self.volumes[location.volume].failed_removals.insert(path);

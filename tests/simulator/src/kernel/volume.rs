@@ -64,6 +64,11 @@ pub type Entry = (InodeId, String);
 /// An atomic change of directories: each entry gets an inode or is removed.
 type Change = Vec<(Entry, Option<InodeId>)>;
 
+fn affects_directory(change: &Change, id: InodeId) -> bool {
+    let mut entries = change.iter().map(|(entry, _)| entry);
+    entries.any(|(directory, _name)| *directory == id)
+}
+
 /// The faults that a volume currently has.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
@@ -234,7 +239,7 @@ impl Volume {
         if self.has_ordered_journal {
             self.commit(|_, _| true);
         } else if self.inode(id).is_directory {
-            self.commit(|_, change| change.iter().any(|((directory, _), _)| *directory == id));
+            self.commit(|_, change| affects_directory(change, id));
         }
     }
 
@@ -264,24 +269,29 @@ impl Volume {
         &mut self,
         mut is_selected: impl FnMut(usize, &Change) -> bool,
     ) -> BTreeMap<Entry, Option<InodeId>> {
-        // The journal is read from the newest change, so each entry keeps its last committed value.
         let mut committed: BTreeMap<Entry, Option<InodeId>> = BTreeMap::new();
-        let journal = std::mem::take(&mut self.journal);
-        for (index, change) in journal.into_iter().enumerate().rev() {
-            let is_committed = is_selected(index, &change)
-                || change
-                    .iter()
-                    .any(|(entry, _)| committed.contains_key(entry));
-            if is_committed {
-                for (entry, inode) in change {
-                    committed.entry(entry).or_insert(inode);
-                }
-            } else {
-                self.journal.push(change);
+        let mut remaining = Vec::new();
+
+        // A change depends on the earlier changes of its entries, so the journal is read from the
+        // newest change to the oldest.
+        for (index, change) in self.journal.drain(..).enumerate().rev() {
+            let precedes_committed_change = change
+                .iter()
+                .any(|(entry, _)| committed.contains_key(entry));
+            let must_commit = is_selected(index, &change) || precedes_committed_change;
+            if !must_commit {
+                remaining.push(change);
+                continue;
+            }
+
+            // If a newer change has already set an entry, its value stays.
+            for (entry, inode) in change {
+                committed.entry(entry).or_insert(inode);
             }
         }
 
-        self.journal.reverse();
+        remaining.reverse();
+        self.journal = remaining;
         committed
     }
 
@@ -322,17 +332,17 @@ impl Volume {
 
     /// Drops the unused inodes that no power loss can bring back.
     fn collect_garbage(&mut self) {
-        let journaled = self
-            .journal
-            .iter()
-            .flatten()
-            .flat_map(|((directory, _), inode)| [Some(*directory), *inode])
-            .flatten();
-        let synced = self
-            .inodes
-            .values()
-            .flat_map(|inode| inode.synced_entries.values().copied());
-        let needed: BTreeSet<InodeId> = journaled.chain(synced).collect();
+        // An inode can return if an unsynced change or a directory on the disk refers to it.
+        let mut needed: BTreeSet<InodeId> = BTreeSet::new();
+        for ((directory, _name), target) in self.journal.iter().flatten() {
+            needed.insert(*directory);
+            if let Some(target) = target {
+                needed.insert(*target);
+            }
+        }
+        for inode in self.inodes.values() {
+            needed.extend(inode.synced_entries.values());
+        }
 
         self.inodes
             .retain(|id, inode| inode.is_in_use() || needed.contains(id));

@@ -1,15 +1,15 @@
 //! Groups of each protocol, whose members come and go. Each group must receive all records of a
 //! topic.
 //!
-//! A stream, which is a topic with its own producer and checks, supplies the records. Each value
-//! encodes a number, and a position is a partition with an offset. The load is the period in which
-//! the simulated clients write.
+//! A [`Stream`] writes numbered records to the topic. Meanwhile, each member consumes for a random
+//! time, leaves or crashes, and is replaced by a new one. When the writes have ended, the members
+//! continue until their group has received each record that the replicas of the topic contain.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use futures::future::join_all;
 use ottla_client::configs::{ConfigResource, ResourceKind};
 use ottla_client::consumer::share::{Acknowledgement, ShareConsumer};
@@ -45,37 +45,22 @@ pub async fn run(
     has_consumer_groups: bool,
     has_share_groups: bool,
 ) -> Result<()> {
-    let protocols: &[&[&str]] = if has_consumer_groups {
-        &[&["classic"], &["consumer"], &["classic", "consumer"]]
-    } else {
-        &[&["classic"]]
-    };
-    let mut groups = vec![Group {
-        name: "group",
-        protocols: any(protocols)?,
-        ..Group::default()
-    }];
-    if has_share_groups {
-        configure_share_group().await?;
-        groups.push(Group {
-            name: SHARE_GROUP,
-            ..Group::default()
-        });
-    }
-
+    let groups = create_groups(has_consumer_groups, has_share_groups).await?;
     let expires = false;
     let stream = Stream::start(cluster, TOPIC, expires).await;
     let is_done = Cell::new(false);
-    let members = groups
-        .iter()
-        .flat_map(|group| [group; MEMBERS])
-        .map(|group| {
-            run_sessions(
-                group.name,
-                || !is_done.get(),
-                async || group.run_member().await,
-            )
-        });
+
+    // Each of these futures runs one member after the other, until the check below has succeeded.
+    let group_of_each_member = groups.iter().flat_map(|group| [group; MEMBERS]);
+    let members = group_of_each_member.map(|group| {
+        run_sessions(
+            group.name,
+            || !is_done.get(),
+            async || group.run_member().await,
+        )
+    });
+
+    // The check of the stream waits for the end of the writes, and returns all records.
     let check = async {
         let records = stream.check().await.unwrap_or_else(|finding| fail(finding));
         must("deliver all records", async || {
@@ -87,6 +72,29 @@ pub async fn run(
 
     tokio::join!(join_all(members), check);
     Ok(())
+}
+
+/// Returns a group with a random choice of protocols, and a share group if the cluster has them.
+async fn create_groups(has_consumer_groups: bool, has_share_groups: bool) -> Result<Vec<Group>> {
+    let protocol_choices: &[&[&str]] = if has_consumer_groups {
+        &[&["classic"], &["consumer"], &["classic", "consumer"]]
+    } else {
+        &[&["classic"]]
+    };
+    let mut groups = vec![Group {
+        name: "group",
+        protocols: any(protocol_choices)?,
+        ..Group::default()
+    }];
+
+    if has_share_groups {
+        configure_share_group().await?;
+        groups.push(Group {
+            name: SHARE_GROUP,
+            ..Group::default()
+        });
+    }
+    Ok(groups)
 }
 
 async fn configure_share_group() -> Result<()> {
@@ -170,7 +178,8 @@ impl Group {
         }
 
         // Some members crash, and so do not leave the group.
-        if !one_in(4) {
+        let crashes = one_in(4);
+        if !crashes {
             consumer.close().await?;
         }
         Ok(())
@@ -206,7 +215,10 @@ impl Group {
         }
 
         // Some members crash, so their acceptances are never confirmed.
-        ensure!(!one_in(4), "the member has crashed");
+        let crashes = one_in(4);
+        if crashes {
+            bail!("the member has crashed");
+        }
         consumer.close().await?;
         self.confirmed.borrow_mut().extend(&accepted);
 

@@ -106,6 +106,7 @@ async fn check_history(
     let options = Options {
         bootstrap: bootstrap_servers(),
         replicas: plan.replication_factor as i16,
+        // The actions of the simulator already move replicas and leaders, and damage segments.
         no_moves: true,
         temporary_damage: true,
         old_transactions: !has_transactions_v2,
@@ -126,13 +127,8 @@ async fn check_history(
     let (history, _, run_result) = clients::run(&options).await;
 
     let mut findings = judge(&history);
-    // Before version 2 of the transaction protocol, EndTxn of a fenced producer can succeed without
-    // any effect. A replaced coordinator still has the old epoch, and takes the end of an empty
-    // transaction for a retry of the previous EndTxn.
     if !has_transactions_v2 {
-        findings.retain(|finding| {
-            !(finding.rule == Rule::Zombie && finding.text.contains("ended transaction"))
-        });
+        findings.retain(|finding| !is_end_txn_of_fenced_producer(finding.rule, &finding.text));
     }
 
     if let Some(first) = findings.first() {
@@ -140,6 +136,16 @@ async fn check_history(
         bail!("the judge has {} findings, such as {first}", findings.len());
     }
     run_result.context("the history checker failed")
+}
+
+/// Returns whether a finding reports that an EndTxn request of a fenced producer has succeeded.
+///
+/// This is harmless and expected before version 2 of the transaction protocol. The producer may
+/// send the request to a former coordinator, which has not seen the epoch that fences the producer.
+/// If the transaction is empty, that coordinator treats the request as a retry of the previous
+/// EndTxn, and reports success without any effect.
+fn is_end_txn_of_fenced_producer(rule: Rule, text: &str) -> bool {
+    rule == Rule::Zombie && text.contains("ended transaction")
 }
 
 /// Returns whether the name of a topic or of a partition belongs to a log whose old records are

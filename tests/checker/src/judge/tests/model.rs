@@ -5,13 +5,13 @@
 //! client receives the response. A request that was lost on the way may arrive after its client has
 //! given up.
 //!
-//! A history lists the clients' operations with their outcomes and logical times (ticks). Some
-//! clients write unique values to the input partitions. The others copy these to the output
-//! partitions in transactions. Each InitProducerId request starts a new incarnation of a producer,
-//! and a zombie is a fenced incarnation.
+//! A history lists the clients' operations with their outcomes and logical times (ticks). There are
+//! two kinds of clients:
 //!
-//! `roll` is the random number of a step. `roll.is_multiple_of(n)` holds in about one of `n` steps,
-//! and shifts select other bits for further decisions.
+//! - A *writer* sends unique values to the input partitions, without transactions.
+//! - A *copier* copies one input partition to the output partitions. Each of its transactions
+//!   commits the input offset, sends the copies, and ends. After a failure, the copier starts a new
+//!   incarnation with InitProducerId. This fences the previous one, which is then a *zombie*.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,6 +19,7 @@ use crate::history::{
     Action, History, Isolation, Operation, Outcome, Partition, Poll, Producer, Send, TxnId, Value,
 };
 
+/// A defect of the broker that the judge must find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     None,
@@ -34,7 +35,7 @@ pub enum Fault {
 pub fn run(choices: &[u64], fault: Fault) -> History {
     let mut world = World::new(fault);
     for choice in choices {
-        world.step(scramble(*choice));
+        world.step(&Decisions::new(scramble(*choice)));
     }
     world.finish()
 }
@@ -47,12 +48,66 @@ pub fn scramble(number: u64) -> u64 {
     bits ^ (bits >> 29)
 }
 
-/// Number of input partitions, and of the clients that copy them.
+/// Number of input partitions, and of copiers. The inputs are numbered before the outputs.
 const INPUTS: u32 = 2;
+const FIRST_OUTPUT: Partition = INPUTS;
 const PARTITIONS: u32 = 4;
 const CLIENTS: u32 = 4;
 const BATCH_RECORDS_MAX: u64 = 3;
 
+/// The random decisions of one step. A step uses only those that apply to the state of its client.
+struct Decisions {
+    client_index: usize,
+    /// Whether a delayed request reaches the broker first.
+    delivers_delayed_request: bool,
+    /// Whether the request or the response that is in flight gets lost.
+    loses_message: bool,
+
+    /// Whether an idle client polls instead of sending its next request.
+    polls: bool,
+    poll_partition: Partition,
+    poll_isolation: Isolation,
+    /// An arbitrary number, which is reduced to an offset of the polled partition.
+    poll_offset_seed: u64,
+
+    /// Size of the batch of a writer or a zombie.
+    record_count: u64,
+    writer_partition: Partition,
+    /// Whether a copier lets its zombie send a batch instead of beginning a transaction.
+    zombie_sends: bool,
+    /// Whether a new transaction will be committed or aborted.
+    commits: bool,
+}
+
+impl Decisions {
+    /// Derives all decisions from one random number. The shifts select different parts of it.
+    fn new(random: u64) -> Self {
+        let bits = random >> 8;
+        let one_in = |n: u64| bits.is_multiple_of(n);
+        let partition_bits = (bits >> 4) as u32;
+        let poll_isolation = if (bits >> 12).is_multiple_of(2) {
+            Isolation::Uncommitted
+        } else {
+            Isolation::Committed
+        };
+
+        Self {
+            client_index: (random % u64::from(CLIENTS)) as usize,
+            delivers_delayed_request: one_in(7),
+            loses_message: one_in(10),
+            polls: one_in(5),
+            poll_partition: partition_bits % PARTITIONS,
+            poll_isolation,
+            poll_offset_seed: bits >> 16,
+            record_count: 1 + bits % BATCH_RECORDS_MAX,
+            writer_partition: partition_bits % INPUTS,
+            zombie_sends: one_in(6),
+            commits: !one_in(4),
+        }
+    }
+}
+
+/// The broker, its clients, and the network between them.
 struct World {
     tick: u64,
     broker: Broker,
@@ -66,16 +121,51 @@ struct World {
     last_producer_id: u32,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Writer,
+    Copier { input: Partition },
+}
+
 struct Client {
-    /// The input partition that this client copies; `None` for clients that write to the inputs.
-    input: Option<Partition>,
+    role: Role,
     producer: Producer,
+    pending: Option<Pending>,
+
+    // Only copiers use the remaining fields.
     /// Offset of the next input record to copy.
     position: i64,
     /// The remaining requests of the open transaction.
     plan: VecDeque<Action>,
+    /// Whether the next request must be InitProducerId.
     must_init: bool,
-    pending: Option<Pending>,
+}
+
+impl Client {
+    fn new(id: u32) -> Self {
+        let role = if id < INPUTS {
+            Role::Copier { input: id }
+        } else {
+            Role::Writer
+        };
+
+        Self {
+            role,
+            producer: Producer { id, incarnation: 0 },
+            pending: None,
+            position: 0,
+            plan: VecDeque::new(),
+            must_init: role != Role::Writer,
+        }
+    }
+
+    /// Starts the next incarnation, and returns its InitProducerId request.
+    fn start_incarnation(&mut self) -> Action {
+        self.producer.incarnation += 1;
+        Action::Init {
+            producer: self.producer,
+        }
+    }
 }
 
 /// A request in flight.
@@ -88,19 +178,10 @@ struct Pending {
 
 impl World {
     fn new(fault: Fault) -> Self {
-        let client = |id: u32| Client {
-            input: (id < INPUTS).then_some(id),
-            producer: Producer { id, incarnation: 0 },
-            position: 0,
-            plan: VecDeque::new(),
-            must_init: id < INPUTS,
-            pending: None,
-        };
-
         Self {
             tick: 0,
             broker: Broker::new(fault),
-            clients: (0..CLIENTS).map(client).collect(),
+            clients: (0..CLIENTS).map(Client::new).collect(),
             delayed: Vec::new(),
             history: History::default(),
             last_value: 0,
@@ -109,71 +190,89 @@ impl World {
         }
     }
 
-    /// Advances one client. The low bits of `choice` select the client, and the others make all
-    /// random decisions of the step.
-    fn step(&mut self, choice: u64) {
-        let client_index = (choice % u64::from(CLIENTS)) as usize;
-        let roll = choice >> 8;
+    /// Advances the request of one client, or lets the client start a new one.
+    fn step(&mut self, decisions: &Decisions) {
+        let client_index = decisions.client_index;
         self.tick += 1;
 
-        if roll.is_multiple_of(7)
-            && let Some(mut action) = self.delayed.pop()
-        {
-            self.broker.apply(&mut action);
+        if decisions.delivers_delayed_request {
+            self.deliver_delayed_request();
         }
 
         match self.clients[client_index].pending.take() {
-            Some(pending) => self.advance_request(client_index, pending, roll),
-            None if roll.is_multiple_of(5) => self.poll(roll),
+            Some(pending) if decisions.loses_message => self.lose_message(client_index, pending),
+            Some(pending) => self.deliver_message(client_index, pending),
+            None if decisions.polls => self.poll(decisions),
+            None => self.start_request(decisions),
+        }
+    }
+
+    fn deliver_delayed_request(&mut self) {
+        if let Some(mut action) = self.delayed.pop() {
+            self.broker.apply(&mut action);
+        }
+    }
+
+    /// Lets the client give up. A request that the broker has not executed yet may arrive later.
+    fn lose_message(&mut self, client_index: usize, pending: Pending) {
+        if pending.response.is_none() {
+            self.delayed.push(pending.action.clone());
+        }
+        self.complete(
+            client_index,
+            pending.called,
+            pending.action,
+            Outcome::Unknown,
+        );
+    }
+
+    /// Delivers the request to the broker, or its response to the client.
+    fn deliver_message(&mut self, client_index: usize, mut pending: Pending) {
+        match pending.response {
             None => {
-                let action = self.next_action(client_index, roll);
-                self.clients[client_index].pending = Some(Pending {
-                    called: self.tick,
-                    action,
-                    response: None,
-                });
+                pending.response = Some(self.broker.apply(&mut pending.action));
+                self.clients[client_index].pending = Some(pending);
             }
+            Some(outcome) => self.complete(client_index, pending.called, pending.action, outcome),
         }
     }
 
-    /// Delivers the request to the broker or the response to the client, or loses it.
-    fn advance_request(&mut self, client_index: usize, mut pending: Pending, roll: u64) {
-        let is_lost = roll.is_multiple_of(10);
-        if is_lost {
-            if pending.response.is_none() {
-                self.delayed.push(pending.action.clone());
+    fn start_request(&mut self, decisions: &Decisions) {
+        let client_index = decisions.client_index;
+        let values = self.new_values(decisions.record_count);
+
+        let action = match self.clients[client_index].role {
+            Role::Writer => {
+                let producer = self.clients[client_index].producer;
+                send(producer, None, decisions.writer_partition, values, vec![])
             }
-            self.complete(
-                client_index,
-                pending.called,
-                pending.action,
-                Outcome::Unknown,
-            );
-        } else if let Some(outcome) = pending.response {
-            self.complete(client_index, pending.called, pending.action, outcome);
-        } else {
-            pending.response = Some(self.broker.apply(&mut pending.action));
-            self.clients[client_index].pending = Some(pending);
-        }
-    }
-
-    fn next_action(&mut self, client_index: usize, roll: u64) -> Action {
-        let record_count = 1 + roll % BATCH_RECORDS_MAX;
-        let values: Vec<Value> = (1..=record_count).map(|n| self.last_value + n).collect();
-        self.last_value += BATCH_RECORDS_MAX;
-
-        let client = &mut self.clients[client_index];
-        let producer = client.producer;
-        let Some(input) = client.input else {
-            let partition = (roll >> 4) as u32 % INPUTS;
-            return send(producer, None, partition, values, vec![]);
+            Role::Copier { input } => self.next_copier_request(decisions, input, values),
         };
 
+        self.clients[client_index].pending = Some(Pending {
+            called: self.tick,
+            action,
+            response: None,
+        });
+    }
+
+    /// Returns `count` values that are unique in the history.
+    fn new_values(&mut self, count: u64) -> Vec<Value> {
+        let first = self.last_value + 1;
+        self.last_value += BATCH_RECORDS_MAX;
+        (first..first + count).collect()
+    }
+
+    /// Returns the next request of a copier, or a batch of its zombie with `zombie_values`.
+    fn next_copier_request(
+        &mut self,
+        decisions: &Decisions,
+        input: Partition,
+        zombie_values: Vec<Value>,
+    ) -> Action {
+        let client = &mut self.clients[decisions.client_index];
         if client.must_init {
-            client.producer.incarnation += 1;
-            return Action::Init {
-                producer: client.producer,
-            };
+            return client.start_incarnation();
         }
         if let Some(action) = client.plan.pop_front() {
             return action;
@@ -181,21 +280,23 @@ impl World {
 
         self.last_txn += 1;
         let txn = self.last_txn;
-        // Sometimes the previous incarnation sends a batch to the first output partition.
-        if roll.is_multiple_of(6) && producer.incarnation > 1 {
+
+        let has_zombie = client.producer.incarnation > 1;
+        if has_zombie && decisions.zombie_sends {
             let zombie = Producer {
-                incarnation: producer.incarnation - 1,
-                ..producer
+                incarnation: client.producer.incarnation - 1,
+                ..client.producer
             };
-            return send(zombie, Some(txn), INPUTS, values, vec![]);
+            return send(zombie, Some(txn), FIRST_OUTPUT, zombie_values, vec![]);
         }
 
-        let commit = !roll.is_multiple_of(4);
-        self.plan_transaction(client_index, input, txn, commit)
+        self.plan_transaction(decisions.client_index, input, txn, decisions.commits)
     }
 
     /// Plans a transaction that copies up to two input records, each to its own output partition.
-    /// Returns its first request, which commits the offset.
+    ///
+    /// The first request commits the input offset, and is returned. The batches and the EndTxn
+    /// request follow it, and are queued in the plan of the client.
     fn plan_transaction(
         &mut self,
         client_index: usize,
@@ -210,7 +311,7 @@ impl World {
             .read(input, Isolation::Committed, client.position);
 
         let mut next_offset = client.position;
-        for (output, (offset, source)) in (INPUTS..PARTITIONS).zip(records) {
+        for (output, (offset, source)) in (FIRST_OUTPUT..PARTITIONS).zip(records) {
             self.last_value += 1;
             let copy = send(
                 producer,
@@ -236,69 +337,74 @@ impl World {
         }
     }
 
-    /// Ends a client's operation and records it.
+    /// Records the end of a client's operation, and lets the client react to its outcome.
     fn complete(&mut self, client_index: usize, called: u64, action: Action, outcome: Outcome) {
-        self.update_client(client_index, &action, outcome);
-        let producer = self.clients[client_index].producer;
-        let is_new_incarnation = outcome == Outcome::Ok && action == Action::Init { producer };
-        self.record(called, action, outcome);
+        self.record(called, action.clone(), outcome);
 
-        // A new incarnation continues at the group's offset.
-        let client = &mut self.clients[client_index];
-        if is_new_incarnation && let Some(input) = client.input {
-            let offset = self.broker.committed(input);
-            client.position = offset.max(0);
-            self.record_now(Action::Committed {
-                partition: input,
-                offset,
-            });
+        match self.clients[client_index].role {
+            Role::Writer => self.update_writer(client_index, outcome),
+            Role::Copier { input } => self.update_copier(client_index, input, &action, outcome),
         }
     }
 
-    fn update_client(&mut self, client_index: usize, action: &Action, outcome: Outcome) {
+    /// A writer continues with a new producer id unless its batch was acknowledged.
+    fn update_writer(&mut self, client_index: usize, outcome: Outcome) {
+        if outcome != Outcome::Ok {
+            self.last_producer_id += 1;
+            self.clients[client_index].producer.id = self.last_producer_id;
+        }
+    }
+
+    fn update_copier(
+        &mut self,
+        client_index: usize,
+        input: Partition,
+        action: &Action,
+        outcome: Outcome,
+    ) {
         let client = &mut self.clients[client_index];
-        let Some(input) = client.input else {
-            // A writer that does not know the outcome of a batch continues with a new producer id.
-            if outcome != Outcome::Ok {
-                self.last_producer_id += 1;
-                client.producer.id = self.last_producer_id;
-            }
-            return;
-        };
 
         // The batch of a zombie does not affect the current incarnation.
         if matches!(action, Action::Send(send) if send.producer != client.producer) {
             return;
         }
 
-        match (action, outcome) {
-            (_, Outcome::Failed | Outcome::Unknown) => {
-                client.must_init = true;
-                client.plan.clear();
-            }
-            (Action::Init { .. }, Outcome::Ok) => {
+        if outcome != Outcome::Ok {
+            client.must_init = true;
+            client.plan.clear();
+            return;
+        }
+
+        // The group's offset is -1 if it has none.
+        let offset = self.broker.committed(input);
+        match action {
+            // A new incarnation reads the group's offset and continues there.
+            Action::Init { .. } => {
                 client.must_init = false;
                 client.plan.clear();
+                client.position = offset.max(0);
+                self.record_read(Action::Committed {
+                    partition: input,
+                    offset,
+                });
             }
-            (Action::End { commit: true, .. }, Outcome::Ok) => {
-                client.position = self.broker.committed(input).max(0);
-            }
-            (_, Outcome::Ok) => {}
+            Action::End { commit: true, .. } => client.position = offset.max(0),
+            _ => {}
         }
     }
 
     /// Reads a random partition from a random offset.
-    fn poll(&mut self, roll: u64) {
-        let partition = (roll >> 4) as u32 % PARTITIONS;
-        let isolation = [Isolation::Uncommitted, Isolation::Committed][(roll >> 12) as usize % 2];
-        let end = self.broker.logs[partition as usize].len() as u64;
-        let from = ((roll >> 16) % (end + 1)) as i64;
+    fn poll(&mut self, decisions: &Decisions) {
+        let partition = decisions.poll_partition;
+        let end_offset = self.broker.logs[partition as usize].len() as u64;
+        let from = (decisions.poll_offset_seed % (end_offset + 1)) as i64;
 
-        let poll = self.broker.poll(partition, isolation, from, false);
-        self.record_now(Action::Poll(poll));
+        let poll = self.broker.poll(partition, decisions.poll_isolation, from);
+        self.record_read(Action::Poll(poll));
     }
 
-    fn record_now(&mut self, action: Action) {
+    /// Records a read. In the model, reads always succeed and do not overlap with each other.
+    fn record_read(&mut self, action: Action) {
         self.tick += 1;
         let called = self.tick;
         self.record(called, action, Outcome::Ok);
@@ -326,11 +432,10 @@ impl World {
                 );
             }
 
-            if self.clients[client_index].input.is_some() {
+            // A new incarnation of a copier aborts the open transaction of the previous one.
+            if self.clients[client_index].role != Role::Writer {
                 self.tick += 1;
-                self.clients[client_index].must_init = true;
-                // With `must_init`, the action is an InitProducerId request for any roll.
-                let mut init = self.next_action(client_index, 0);
+                let mut init = self.clients[client_index].start_incarnation();
                 let outcome = self.broker.apply(&mut init);
                 self.complete(client_index, self.tick, init, outcome);
             }
@@ -338,8 +443,9 @@ impl World {
 
         for partition in 0..PARTITIONS {
             for isolation in [Isolation::Uncommitted, Isolation::Committed] {
-                let poll = self.broker.poll(partition, isolation, 0, true);
-                self.record_now(Action::Poll(poll));
+                let mut poll = self.broker.poll(partition, isolation, 0);
+                poll.is_final = true;
+                self.record_read(Action::Poll(poll));
             }
         }
         self.history
@@ -363,10 +469,11 @@ fn send(
     })
 }
 
+/// A single node that is the leader of all partitions and the coordinator of all clients.
 struct Broker {
     fault: Fault,
     /// Number of executed requests. Some faults affect every fifth.
-    applied: u64,
+    request_count: u64,
     /// Contents of each partition.
     logs: Vec<Vec<Entry>>,
     /// Current incarnation by producer id.
@@ -403,7 +510,7 @@ impl Broker {
     fn new(fault: Fault) -> Self {
         Self {
             fault,
-            applied: 0,
+            request_count: 0,
             logs: vec![Vec::new(); PARTITIONS as usize],
             incarnations: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -414,7 +521,7 @@ impl Broker {
 
     /// Executes a request, and stores the offset of a batch in `action`.
     fn apply(&mut self, action: &mut Action) -> Outcome {
-        self.applied += 1;
+        self.request_count += 1;
 
         match action {
             Action::Init { producer } => self.init(*producer),
@@ -425,7 +532,7 @@ impl Broker {
                 partition,
                 offset,
             } => {
-                let Some(open) = self.open_txn(*producer, *txn) else {
+                let Some(open) = self.join_txn(*producer, *txn) else {
                     return Outcome::Failed;
                 };
                 open.offsets.push((*partition, *offset));
@@ -436,12 +543,14 @@ impl Broker {
                 txn,
                 commit,
             } => {
-                if self.open_txn(*producer, *txn).is_none() {
+                let open = self.join_txn(*producer, *txn);
+                if open.is_none() {
                     return Outcome::Failed;
                 }
                 self.end_txn(producer.id, *commit);
                 Outcome::Ok
             }
+            // The clients of the model do not send these as requests.
             Action::Poll(_)
             | Action::Latest { .. }
             | Action::Committed { .. }
@@ -457,28 +566,31 @@ impl Broker {
         }
 
         *current = producer.incarnation;
-        self.end_txn(producer.id, false);
+        let commit = false;
+        self.end_txn(producer.id, commit);
         Outcome::Ok
     }
 
     fn send(&mut self, send: &mut Send) -> Outcome {
-        if let Some(txn) = send.txn
-            && self.fault != Fault::LetsZombiesWrite
-            && self.open_txn(send.producer, txn).is_none()
-        {
-            return Outcome::Failed;
+        let checks_transactions = self.fault != Fault::LetsZombiesWrite;
+        if checks_transactions && let Some(txn) = send.txn {
+            let open = self.join_txn(send.producer, txn);
+            if open.is_none() {
+                return Outcome::Failed;
+            }
         }
 
-        let copies = match self.fault {
-            Fault::LosesAcknowledged if self.applied.is_multiple_of(5) => 0,
-            Fault::WritesTwice if self.applied.is_multiple_of(5) => 2,
+        let is_fifth_request = self.request_count.is_multiple_of(5);
+        let append_count = match self.fault {
+            Fault::LosesAcknowledged if is_fifth_request => 0,
+            Fault::WritesTwice if is_fifth_request => 2,
             _ => 1,
         };
 
         let log = &mut self.logs[send.partition as usize];
         send.offset = Some(log.len() as i64);
         let txn = send.txn;
-        for _ in 0..copies {
+        for _ in 0..append_count {
             log.extend(
                 send.values
                     .iter()
@@ -488,9 +600,9 @@ impl Broker {
         Outcome::Ok
     }
 
-    /// Returns the open transaction of the producer, unless it is fenced. The first request opens
-    /// the transaction.
-    fn open_txn(&mut self, producer: Producer, txn: TxnId) -> Option<&mut OpenTxn> {
+    /// Returns the transaction of a request, and opens it if this is its first request. Returns
+    /// `None` if the producer is fenced, has ended the transaction, or has another one open.
+    fn join_txn(&mut self, producer: Producer, txn: TxnId) -> Option<&mut OpenTxn> {
         let is_fenced = self.incarnations.get(&producer.id) != Some(&producer.incarnation);
         if is_fenced || self.ended.contains_key(&txn) {
             return None;
@@ -524,12 +636,12 @@ impl Broker {
         self.offsets.get(&partition).copied().unwrap_or(-1)
     }
 
-    fn poll(&self, partition: Partition, isolation: Isolation, from: i64, is_final: bool) -> Poll {
+    fn poll(&self, partition: Partition, isolation: Isolation, from: i64) -> Poll {
         Poll {
             isolation,
             partition,
             from,
-            is_final,
+            is_final: false,
             leader_epoch: None,
             high_watermark: self.logs[partition as usize].len() as i64,
             last_stable_offset: self.last_stable_offset(partition),
