@@ -27,7 +27,14 @@ from compat.lib import minio_server
 from compat.lib.paths import ROOT
 from compat.lib.ports import free_ports
 
+# confluent_kafka is imported inside the functions, because restart_with_librdkafka() installs it.
+
 CODECS = ("none", "lz4", "zstd", "snappy", "gzip")
+# The numbers of records that a producer sends at once: many small bursts, and then a large one.
+BURST_SIZES = (1, 1, 1, 5, 30) * 100 + (3000,)
+TRANSACTIONS = 300
+RECORDS_PER_TRANSACTION = 5
+ABORT_ONE_IN = 10
 TIMEOUT_S = 120
 WORK_DIR = ROOT / "target/pgo"
 # Clients with a certificate are not super users, so the ACLs apply to them.
@@ -56,7 +63,13 @@ def stop(node):
 
 
 def send(producer, topic, count):
+    """Writes `count` random orders, and waits until they are acknowledged."""
     errors = []
+
+    def on_delivery(error, _record):
+        if error:
+            errors.append(error)
+
     for _ in range(count):
         order = {
             "id": random.getrandbits(48),
@@ -70,17 +83,19 @@ def send(producer, topic, count):
             json.dumps(order),
             f"customer-{random.randrange(10_000)}",
             headers={"source": "shop"},
-            on_delivery=lambda error, _: error and errors.append(error),
+            on_delivery=on_delivery,
         )
-    if producer.flush(TIMEOUT_S) or errors:
+
+    unsent = producer.flush(TIMEOUT_S)
+    if unsent or errors:
         sys.exit(f"packaging/train: the records for {topic} were not acknowledged: {errors[:1]}")
 
 
 def receive(consumer, count):
     while count:
-        events = consumer.consume(count, TIMEOUT_S) or sys.exit(
-            "packaging/train: a consumer did not receive all records"
-        )
+        events = consumer.consume(count, TIMEOUT_S)
+        if not events:
+            sys.exit("packaging/train: a consumer did not receive all records")
         count -= sum(not event.error() for event in events)
 
 
@@ -95,27 +110,42 @@ def applications(client):
     ]
     for consumer in consumers:
         consumer.subscribe(["orders"])
+
     for codec, acks in itertools.product(CODECS, (1, -1)):
         producer = Producer(
             {**client, "compression.type": codec, "acks": acks, "enable.idempotence": acks == -1}
         )
-        for count in (1, 1, 1, 5, 30) * 100 + (3000,):
+        for count in BURST_SIZES:
             send(producer, "orders", count)
             for consumer in consumers:
                 receive(consumer, count)
                 consumer.commit(asynchronous=False)
+
     producer = Producer({**client, "transactional.id": "billing", "retry.backoff.ms": 1})
-    producer.init_transactions(TIMEOUT_S)
-    for number in range(300):
-        producer.begin_transaction()
-        send(producer, "orders", 5)
-        producer.send_offsets_to_transaction(
-            consumer.position(consumer.assignment()), consumer.consumer_group_metadata(), TIMEOUT_S
-        )
-        (producer.commit_transaction if number % 10 else producer.abort_transaction)(TIMEOUT_S)
+    committed_records = transactions(producer, consumers[-1])
     for consumer in consumers:
-        receive(consumer, 270 * 5)
+        receive(consumer, committed_records)
         consumer.close()
+
+
+def transactions(producer, consumer):
+    """Runs transactions that also commit the consumer's offsets. Returns the number of committed
+    records.
+    """
+    producer.init_transactions(TIMEOUT_S)
+    committed_records = 0
+    for number in range(TRANSACTIONS):
+        producer.begin_transaction()
+        send(producer, "orders", RECORDS_PER_TRANSACTION)
+        offsets = consumer.position(consumer.assignment())
+        producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), TIMEOUT_S)
+
+        if number % ABORT_ONE_IN == 0:
+            producer.abort_transaction(TIMEOUT_S)
+        else:
+            producer.commit_transaction(TIMEOUT_S)
+            committed_records += RECORDS_PER_TRANSACTION
+    return committed_records
 
 
 def tools(cluster):
@@ -124,6 +154,7 @@ def tools(cluster):
     """
     ottla(cluster, "topic create events -p 6 -r 3")
     cluster.settle("events")
+
     produce = "kafka-producer-perf-test --topic events --record-size 300"
     ottla(cluster, f"{produce} --num-records 300000 --throughput -1")
     ottla(cluster, f"{produce} --num-records 30000 --throughput -1 --command-property batch.size=0")
@@ -131,6 +162,7 @@ def tools(cluster):
         cluster, f"{produce} --num-records 10000 --throughput 2000 --command-property linger.ms=0"
     )
     ottla(cluster, f"{produce} --num-records 5000 --throughput 1000 --transaction-duration-ms 1")
+
     ottla(cluster, "config set group/queue share.auto.offset.reset=earliest --yes")
     ottla(
         cluster, "kafka-share-consumer-perf-test --topic events --group queue --num-records 100000"
@@ -144,6 +176,7 @@ def tools(cluster):
 
 
 def replication(work_dir, is_secured):
+    """Runs the clients against a cluster. With `is_secured`, it has TLS, ACLs and quotas."""
     work_dir.mkdir()
     settings = {**tls_settings(work_dir), **AUTHORIZER} if is_secured else {}
     with closing(BenchCluster("ottla", work_dir, None, settings)) as cluster:
@@ -161,13 +194,14 @@ def replication(work_dir, is_secured):
                 "bootstrap.servers": cluster.brokers[0].tls_bootstrap,
                 "security.protocol": "SSL",
                 "ssl.key.location": str(work_dir / "key.pem"),
-                **dict.fromkeys(
-                    ("ssl.ca.location", "ssl.certificate.location"),
-                    str(work_dir / "certificate.pem"),
-                ),
+                "ssl.ca.location": str(work_dir / "certificate.pem"),
+                "ssl.certificate.location": str(work_dir / "certificate.pem"),
             }
+
         applications(client)
         tools(cluster)
+
+        # Restart a broker that has many partitions.
         cluster.create_topic("wide", 300)
         cluster.settle("wide")
         cluster.brokers[-1].restart()
@@ -180,72 +214,78 @@ def storage(stack, work_dir):
     """Runs recompressions, a recovery, a scrub, lookups by timestamp, compactions, uploads and
     remote reads.
     """
-    from confluent_kafka import Producer
+    broker = start_tiered_broker(stack, work_dir)
+    write_with_each_codec(broker)
 
-    store, (port,) = work_dir / "store", free_ports(1)
-    store.mkdir()
-    (store / "latency_s").write_text("0")
-    stack.callback(
-        subprocess.Popen(
-            [sys.executable, ROOT / "benches/lib/object_store.py", store, str(port)]
-        ).kill
-    )
-    broker = BenchBroker(
-        "ottla",
-        work_dir / "storage",
-        None,
-        {
-            **minio_server.settings(f"127.0.0.1:{port}"),
-            "log.segment.bytes": 1 << 20,
-            "log.initial.task.delay.ms": 0,
-            "log.cleaner.backoff.ms": 100,
-            "log.retention.check.interval.ms": 200,
-            "remote.log.manager.task.interval.ms": 200,
-        },
-    )
-    stack.callback(broker.kill9)
-    broker.start()
-    ottla(broker, f"topic create history {' '.join(CODECS)}")
-    for codec in CODECS:
-        producer = Producer(
-            {
-                "bootstrap.servers": broker.bootstrap,
-                "log_level": 0,
-                "compression.type": codec,
-                "batch.size": 1 << 16,
-            }
-        )
-        for topic in (codec, "history"):
-            send(producer, topic, 50_000)
-    for codec in CODECS[1:]:
-        ottla(broker, f"topic create recompressed-{codec} -c compression.type={codec}")
-        send(
-            Producer(
-                {"bootstrap.servers": broker.bootstrap, "log_level": 0, "batch.size": 1 << 14}
-            ),
-            f"recompressed-{codec}",
-            10_000,
-        )
+    # The restart after a kill recovers the logs.
     broker.kill9()
     broker.start()
     ottla(broker, "scrub")
     ottla(broker, "kafka-get-offsets --time 1")
+
+    # The cleaner adds a topic to its checkpoint when it has compacted it.
     checkpoint = broker.data_dir / "cleaner-offset-checkpoint"
-    for codec in CODECS:
-        ottla(broker, f"config set topic/{codec} cleanup.policy=compact --yes")
-        wait_until(lambda codec=codec: checkpoint.exists() and codec in checkpoint.read_text())
+    for topic in CODECS:
+        ottla(broker, f"config set topic/{topic} cleanup.policy=compact --yes")
+        wait_until(lambda topic=topic: checkpoint.exists() and topic in checkpoint.read_text())
+
+    def is_only_remote():
+        status = json.loads(ottla(broker, "tier status -o json"))
+        return any(topic["local_bytes"] == 0 for topic in status["topics"])
+
     ottla(broker, "config set topic/history remote.storage.enable=true local.retention.ms=1 --yes")
-    wait_until(
-        lambda: any(
-            topic["local_bytes"] == 0
-            for topic in json.loads(ottla(broker, "tier status -o json"))["topics"]
-        )
-    )
+    wait_until(is_only_remote)
     ottla(broker, "consume history --from start --exit")
     stop(broker)
 
 
+def start_tiered_broker(stack, work_dir):
+    """Starts a broker and its object store, which are killed when `stack` is closed."""
+    store_dir = work_dir / "store"
+    (port,) = free_ports(1)
+    store_dir.mkdir()
+    (store_dir / "latency_s").write_text("0")
+    store = subprocess.Popen(
+        [sys.executable, ROOT / "benches/lib/object_store.py", store_dir, str(port)]
+    )
+    stack.callback(store.kill)
+
+    settings = {
+        **minio_server.settings(f"127.0.0.1:{port}"),
+        "log.segment.bytes": 1 << 20,
+        "log.initial.task.delay.ms": 0,
+        "log.cleaner.backoff.ms": 100,
+        "log.retention.check.interval.ms": 200,
+        "remote.log.manager.task.interval.ms": 200,
+    }
+    broker = BenchBroker("ottla", work_dir / "storage", None, settings)
+    stack.callback(broker.kill9)
+    broker.start()
+    return broker
+
+
+def write_with_each_codec(broker):
+    """Fills one topic that is named after each codec, and the topic `history` with all codecs. Then
+    writes uncompressed batches to topics for which the broker compresses them.
+    """
+    from confluent_kafka import Producer
+
+    client = {"bootstrap.servers": broker.bootstrap, "log_level": 0}
+    ottla(broker, f"topic create history {' '.join(CODECS)}")
+    for codec in CODECS:
+        producer = Producer({**client, "compression.type": codec, "batch.size": 1 << 16})
+        for topic in (codec, "history"):
+            send(producer, topic, 50_000)
+
+    for codec in CODECS:
+        if codec != "none":
+            topic = f"recompressed-{codec}"
+            ottla(broker, f"topic create {topic} -c compression.type={codec}")
+            send(Producer({**client, "batch.size": 1 << 14}), topic, 10_000)
+
+
 def web_console(stack, work_dir):
+    """Runs searches in records, and scrapes the metrics."""
     from confluent_kafka import Producer
 
     console = ConsoleBroker(work_dir / "console")

@@ -29,6 +29,7 @@ import sys
 import tempfile
 import time
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from benches.lib import report, rows
@@ -52,19 +53,14 @@ IDLE = "fixed rate without clients"
 FIXED_MB_PER_S = (12, 25, 50, 100, 200)
 SMOKE_FIXED_MB_PER_S = (25,)
 
-TIMES_LIMIT = {
-    "key": "times_limit",
-    "unit": "x",
-    "name": "p99 compared with the limit",
-    "smoke": rows.NOISY,
-}
+TIMES_LIMIT = rows.Figure("times_limit", "x", name="p99 compared with the limit", smoke=rows.NOISY)
 MEASURED = (
     rows.Figure("baseline_ms", "ms", name="baseline"),
     rows.Figure("p99_ms", "ms", name="p99"),
     rows.Figure("mb_per_s", "MB/s", name="copy rate"),
 )
 FIGURES = {
-    UNTHROTTLED: (*MEASURED, rows.Figure(target=rows.Target(1, at_least=True), **TIMES_LIMIT)),
+    UNTHROTTLED: (*MEASURED, replace(TIMES_LIMIT, target=rows.Target(1, at_least=True))),
     IDLE: (
         rows.Figure(
             "percent",
@@ -143,11 +139,12 @@ def copied_bytes(cluster):
 
 
 def records_per_s_max(cluster, megabytes):
+    """Returns the highest rate of the cluster, measured with a fifth of this size."""
     phase = drive(
         "produce",
         **cluster.first_leader(),
         topic=LIVE,
-        bytes=megabytes * 200_000,
+        bytes=megabytes * 1_000_000 // 5,
         in_flight=5,
         **BATCHES,
     )["produce"]
@@ -183,8 +180,11 @@ def measure_with_clients(cluster, rate, records_per_s, seconds):
 
 
 def measure_without_clients(cluster, megabytes):
-    # The moves take 25 seconds.
-    rate = megabytes * 1_000_000 // 3 // 25
+    # Node 3 receives a third of the records.
+    moved_bytes = megabytes * 1_000_000 // 3
+    duration_s = 25
+    rate = moved_bytes // duration_s
+
     with subprocess.Popen(
         fill_command(cluster, rate), stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
     ) as command:
@@ -249,7 +249,7 @@ def main():
         for rate in (SMOKE_FIXED_MB_PER_S if options.smoke else FIXED_MB_PER_S)
     }
 
-    table = {**FIGURES, **dict.fromkeys(fixed, (*MEASURED, rows.Figure(**TIMES_LIMIT)))}
+    table = FIGURES | {name: (*MEASURED, TIMES_LIMIT) for name in fixed}
     measured = [
         rows.Row("balancing", name, name, figures, guarantees=rows.REPLICATED)
         for name, figures in table.items()

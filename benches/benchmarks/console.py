@@ -101,8 +101,9 @@ def random_order(rng):
     }
 
 
-def lists(console, options):
-    topics, groups = (200, 20) if options.smoke else (10_000, 1000)
+def create_topics_and_groups(console, topics, groups):
+    """Creates topics in ten batches, and groups that each have offsets in one topic."""
+    # The names begin with "t-09" to "t-99", so the filter "t-99" in LISTS matches one batch.
     for batch in range(10):
         drive(
             "create",
@@ -120,6 +121,24 @@ def lists(console, options):
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(create_group, range(groups)))
 
+
+def check_list(path, page, expected_total):
+    # The console cannot track all topics of the one principal that has written to them, so it is
+    # expected to report incomplete client data.
+    has_omissions = any(
+        omission["subject"] != "complete client data" for omission in page["omissions"]
+    )
+    has_wrong_total = expected_total is not None and page.get("total") != expected_total
+    if not page["items"] or has_omissions or has_wrong_total:
+        raise SystemExit(
+            f"{path} is incomplete: {page.get('total')} rows, omissions {page['omissions']}"
+        )
+
+
+def lists(console, options):
+    topics, groups = (200, 20) if options.smoke else (10_000, 1000)
+    create_topics_and_groups(console, topics, groups)
+
     totals = {"topics": topics, "groups": groups}
     for path in LISTS:
         times_ms = []
@@ -128,19 +147,7 @@ def lists(console, options):
             with console.request(path) as response:
                 page = json.load(response)
             times_ms.append((time.monotonic() - begun) * 1000)
-
-            # One principal has written to all topics, which exceeds its share of the table of
-            # clients.
-            omissions = [
-                omission
-                for omission in page["omissions"]
-                if omission["subject"] != "complete client data"
-            ]
-            has_wrong_total = path in totals and page.get("total") != totals[path]
-            if not page["items"] or omissions or has_wrong_total:
-                raise SystemExit(
-                    f"{path} is incomplete: {page.get('total')} rows, omissions {page['omissions']}"
-                )
+            check_list(path, page, totals.get(path))
 
         yield (
             f"`{path}` with {topics:,} topics and {groups:,} groups",
@@ -157,6 +164,7 @@ def search(console, options):
     for segment in segments:
         with open(segment, "rb", buffering=0) as file:
             while chunk := file.read(1 << 20):
+                # This byte is not valid in UTF-8, so the JSON records do not contain it.
                 chunk.find(b"\xff")
     yield (
         "physical limit: `read` and `memchr`",
@@ -202,7 +210,9 @@ def streams(console, count):
     with ThreadPoolExecutor(len(requests)) as pool:
         readers = [pool.submit(read, *request) for request in requests]
         try:
-            if all(started.acquire(timeout=60) for _ in readers):
+            # If a stream has not started, `result` below raises the error of its reader.
+            have_all_started = all(started.acquire(timeout=60) for _ in readers)
+            if have_all_started:
                 yield
         finally:
             stop.set()

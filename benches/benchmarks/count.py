@@ -95,7 +95,6 @@ def count(work_dir, keep, only):
     broker = CountedBroker("ottla", work_dir, None, overrides=QUIET)
     broker.env = {"TOKIO_WORKER_THREADS": "1"}
     counted = {}
-    parts = 0
 
     broker.start()
     try:
@@ -103,16 +102,16 @@ def count(work_dir, keep, only):
         topics = {work.topic for work in chosen}
         for work in WORKS:
             if work not in chosen:
+                # A chosen fetch still needs the records of this workload.
                 if work.topic in topics and work.command == "produce":
                     work.drive(broker, work.requests)
                 continue
 
             # The first requests create the topic, open files and grow buffers.
             work.drive(broker, work.requests // 10)
-            broker.instructions(parts + 1)
+            broker.discard_instructions()
             operations = work.drive(broker, work.requests)
-            instructions, path = broker.instructions(parts + 2)
-            parts += 2
+            instructions, path = broker.instructions()
 
             counted[work.name] = round(instructions / operations)
             if keep:
@@ -149,25 +148,27 @@ def made_with():
 
 
 def compare(stored, counted):
-    """Prints the table and yields the regressions."""
+    """Prints the table, and returns a message for each regression."""
+    regressions = []
     print(f"{'instructions per request':45} {'stored':>12} {'now':>12}  change")
     for name, now in counted.items():
         before = stored["instructions"].get(name)
         if before is None:
-            yield f"{name}: {now:,} instructions, and none are stored"
+            regressions.append(f"{name}: {now:,} instructions, and none are stored")
             continue
 
         change = now / before - 1
         print(f"{name:45} {before:>12,} {now:>12,}  {change:+.1%}")
         if change > TOLERANCE:
-            yield f"{name}: {now:,} instructions, {change:.1%} more than {before:,}"
+            regressions.append(f"{name}: {now:,} instructions, {change:.1%} more than {before:,}")
         elif change < -TOLERANCE:
             print(f"{name} has become cheaper: benches/run count --renew keeps it so")
+    return regressions
 
 
 def report(stored, counted):
     made = made_with()
-    bad = list(compare(stored, counted))
+    bad = compare(stored, counted)
     for line in bad:
         print(f"regression: {line}")
 
@@ -203,7 +204,7 @@ def parse():
 def main():
     options = parse()
     require_valgrind()
-    # Incremental builds inline other functions.
+    # An incremental build inlines differently, which would change the counts.
     os.environ["CARGO_INCREMENTAL"] = "0"
     build("ottla-bench-driver", with_kafka=False)
 

@@ -52,6 +52,7 @@ OBSERVED_S = 0.5
 
 @contextmanager
 def terminate(cluster, _partition, node, signal_number):
+    """Sends a signal to the node, and restarts the node at the end of the block."""
     node.process.send_signal(signal_number)
     if signal_number != signal.SIGSTOP:
         node.process.wait()
@@ -62,6 +63,7 @@ def terminate(cluster, _partition, node, signal_number):
 
 @contextmanager
 def move_leader(cluster, partition, node, keeps_replica):
+    """Moves the leadership away from the node, and restores the replicas after the block."""
     replicas = cluster.assignment(partition)
     moved = replicas[1:] + replicas[:1] if keeps_replica else replicas[1:]
     cluster.reassign(TOPIC, partition, moved)
@@ -94,6 +96,7 @@ class Scenario:
         return 0
 
     def affected_partitions(self, leaders, chosen):
+        """A move affects only the chosen partition, and a signal all that its node leads."""
         if self.event.func is move_leader:
             return [chosen]
         return [partition for partition, leader in leaders.items() if leader == leaders[chosen]]
@@ -120,37 +123,51 @@ def measure(cluster, scenario, options, rounds):
     """Returns the interruptions of each client in milliseconds, one per round. All clients observe
     the same events.
     """
-    events_per_client = [1] * rounds if options.new_clients else [rounds]
-    results = []
-    for events in events_per_client:
+    gaps_by_client = [[] for _ in options.client]
+    client_starts = rounds if options.new_clients else 1
+    events_per_start = 1 if options.new_clients else rounds
+
+    for _ in range(client_starts):
         # A new client must not connect to a leader that `settle` replaces.
         cluster.settle(TOPIC)
-        with ExitStack() as cleanup:
-            settings = (
-                scenario.workload,
-                cluster.bootstrap,
-                options.partitions,
-                options.request_timeout_ms or scenario.request_timeout_ms,
-                dict(options.librdkafka),
-            )
-            clients = [CLIENTS[name](*settings) for name in options.client]
-            for client in clients:
-                client.start()
-                cleanup.callback(client.end)
-            results += [interruptions_ms(cluster, clients, scenario) for _ in range(events)]
-    return zip(*results, strict=False)
+        with running_clients(cluster, scenario, options) as clients:
+            for _ in range(events_per_start):
+                for index, gap_ms in enumerate(interruptions_ms(cluster, clients, scenario)):
+                    gaps_by_client[index].append(gap_ms)
+
+    # Without any round, there are no results.
+    return [gaps for gaps in gaps_by_client if gaps]
+
+
+@contextmanager
+def running_clients(cluster, scenario, options):
+    settings = (
+        scenario.workload,
+        cluster.bootstrap,
+        options.partitions,
+        options.request_timeout_ms or scenario.request_timeout_ms,
+        dict(options.librdkafka),
+    )
+    clients = [CLIENTS[name](*settings) for name in options.client]
+    with ExitStack() as cleanup:
+        for client in clients:
+            client.start()
+            cleanup.callback(client.end)
+        yield clients
 
 
 def interruptions_ms(cluster, clients, scenario):
     """Causes the event of the scenario once, and returns the longest gap of each client."""
+    # The first requests of the clients create the internal topics, which `settle` needs.
     observe(clients)
     cluster.settle(TOPIC)
     leaders = cluster.settle(scenario.topic)
     partition = scenario.choose_partition(leaders, cluster.controller())
 
-    # The elections of `settle` interrupt the clients too.
+    # The elections of `settle` interrupt the clients too, so the measurement begins after them.
     observe(clients)
     since = time.time()
+    # The gap of the event begins with an acknowledgement after `since`.
     observe(clients)
 
     with scenario.event(cluster, partition, cluster[leaders[partition]]):

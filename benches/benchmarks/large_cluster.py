@@ -31,10 +31,10 @@ import signal
 import sys
 import tempfile
 import time
-from collections import namedtuple
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
-from functools import partial
+from contextlib import closing, contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 
 from benches.lib import plot, report
@@ -63,62 +63,100 @@ FAILED_HEARTBEAT = re.compile(
 )
 FENCING = re.compile("fencing broker", re.IGNORECASE)
 
-Run = namedtuple("Run", "kind work_dir tools options add")
+# The load in the part `sessions`, with one producer for each partition.
+LOAD_TOPIC = "load"
+LOAD_PARTITIONS = 3
+LOAD_RECORD_BYTES = 100_000
+QUEUED_RECORDS_MAX = 50
+
+
+@dataclass
+class Run:
+    """The measurement of one size of a part, with one kind of broker."""
+
+    kind: str  # "kafka" or "ottla"
+    title: str  # of the row in the result table
+    work_dir: Path
+    tools: ToolJvm
+    options: argparse.Namespace
+    figures: Figures
+
+    @property
+    def overrides(self):
+        return dict(self.options.override)
+
+    def add(self, **values):
+        self.figures.add(self.title, self.kind, **values)
+
+    def add_floor(self, **values):
+        """Adds the cost of the same work without a broker."""
+        self.figures.add(self.title, "floor", **values)
 
 
 def prepare_machine(run):
-    """Removes two effects of earlier measurements. Without a journal, ext4 skips inodes that were
-    freed in the last 5 s. In a virtual machine, the first use of memory that was free for some
-    seconds costs 1 to 2 CPU-s/GB.
-    """
+    """Removes two effects of earlier measurements on the next one."""
     if run.options.smoke:
         return
+
+    # Without a journal, ext4 skips inodes that were freed in the last 5 s.
     os.sync()
     time.sleep(6)
+
+    # In a virtual machine, the first use of memory that was free for some seconds costs 1 to 2
+    # CPU-s/GB. This allocation pays that cost for 2 GiB in advance.
     _touched = b"x" * (2 << 30)
+
+
+@contextmanager
+def running_broker(run):
+    broker = BenchBroker(run.kind, run.work_dir, run.tools, run.overrides)
+    try:
+        broker.start()
+        yield broker
+    finally:
+        broker.kill9()
 
 
 def measure_node(run, partitions):
     topics = partitions // PER_TOPIC
-    with ExitStack() as cleanup:
-        broker = BenchBroker(run.kind, run.work_dir, run.tools, dict(run.options.override))
-        cleanup.callback(broker.kill9)
-        broker.start()
-
+    seconds = run.options.seconds
+    with running_broker(run) as broker:
         prepare_machine(run)
-        phases = [
-            drive(
-                "create",
-                broker,
-                prefix=f"t{first}",
-                topics=min(TOPICS_PER_REQUEST, topics - first),
-                partitions=PER_TOPIC,
-                fill=True,
-            )["create"]
-            for first in range(0, topics, TOPICS_PER_REQUEST)
-        ]
+        create_cpu_s = create_filled_topics(broker, topics)
 
+        # The pause keeps the aftermath of the creation out of the time at rest.
         os.sync()
-        time.sleep(run.options.seconds / 10)
+        time.sleep(seconds / 10)
         before_s = sum(broker.cpu())
-        time.sleep(run.options.seconds)
-        run.add(
-            run.kind,
-            create_cpu_s=sum(map(cpu, phases)),
-            idle_percent=100 * (sum(broker.cpu()) - before_s) / run.options.seconds,
-            rss_mb=broker.rss_mb(),
-        )
+        time.sleep(seconds)
+        idle_percent = 100 * (sum(broker.cpu()) - before_s) / seconds
+        run.add(create_cpu_s=create_cpu_s, idle_percent=idle_percent, rss_mb=broker.rss_mb())
 
         broker.kill9()
         prepare_machine(run)
-        # The first scan loads the page cache, for the second one and for the broker.
-        scans = [drive("floor-scan", dir=broker.data_dir)["floor-scan"] for _ in range(2)]
-        run.add(run.kind, recovery_s=broker.first_ack("t0-0")["seconds"])
+        # The floor of the recovery is a scan of the log directory. A first scan loads the page
+        # cache, for the measured one and for the broker.
+        drive("floor-scan", dir=broker.data_dir)
+        scan = drive("floor-scan", dir=broker.data_dir)["floor-scan"]
+        run.add(recovery_s=broker.first_ack("t0-0")["seconds"])
 
+    # The floor does not depend on the broker, so it is added once.
     if run.kind == "ottla":
         prepare_machine(run)
         phases = drive("floor-create", dir=run.work_dir, topics=topics, partitions=PER_TOPIC)
-        run.add("floor", recovery_s=scans[-1]["seconds"], create_cpu_s=cpu(phases["floor-create"]))
+        run.add_floor(recovery_s=scan["seconds"], create_cpu_s=cpu(phases["floor-create"]))
+
+
+def create_filled_topics(broker, topics):
+    """Creates topics with a record in each partition. Returns the CPU seconds of the creation."""
+    cpu_s = 0
+    for first in range(0, topics, TOPICS_PER_REQUEST):
+        count = min(TOPICS_PER_REQUEST, topics - first)
+        phases = drive(
+            "create", broker, prefix=f"t{first}", topics=count, partitions=PER_TOPIC, fill=True
+        )
+        cpu_s += cpu(phases["create"])
+    return cpu_s
 
 
 @contextmanager
@@ -135,54 +173,62 @@ def counting_incidents(run, cluster):
 
     before = counts()
     yield
-    run.add(run.kind, **{name: count - before[name] for name, count in counts().items()})
+    run.add(**{name: count - before[name] for name, count in counts().items()})
 
 
 def measure_cluster(run, nodes, partitions):
+    # Imported late: the package only exists after run_with_librdkafka().
     from confluent_kafka.admin import NewTopic
 
-    with closing(
-        BenchCluster(run.kind, run.work_dir, run.tools, dict(run.options.override), nodes)
-    ) as cluster:
+    names = [f"topic-{number}" for number in range(partitions // PER_TOPIC)]
+    new_topics = [NewTopic(name, PER_TOPIC, 3) for name in names]
 
-        def count_replicas():
-            time.sleep(0.4)
-            return sum(
-                name.startswith("topic-") and not name.endswith("-delete")
-                for node in cluster.brokers
-                for name in os.listdir(node.data_dir)
-            )
-
-        def change(request, topics, replicas):
-            """Returns the seconds until the log directories contain this number of replicas."""
-            start = time.monotonic()
-            for first in range(0, len(topics), TOPICS_PER_REQUEST):
-                for response in request(topics[first : first + TOPICS_PER_REQUEST]).values():
-                    response.result()
-            wait_until(lambda: count_replicas() == replicas)
-            return time.monotonic() - start
-
-        names = [f"topic-{number}" for number in range(partitions // PER_TOPIC)]
+    with closing(BenchCluster(run.kind, run.work_dir, run.tools, run.overrides, nodes)) as cluster:
+        admin = cluster.admin
         prepare_machine(run)
         with counting_incidents(run, cluster):
-            create_s = change(
-                cluster.admin.create_topics,
-                [NewTopic(name, PER_TOPIC, 3) for name in names],
-                3 * partitions,
+            create_s = time_change(
+                cluster, admin.create_topics, new_topics, replicas=3 * partitions
             )
+
+            # The pause keeps the aftermath of the creation out of the time at rest.
             time.sleep(run.options.seconds / 6)
-            run.add(
-                run.kind,
-                create_s=create_s,
-                idle_percent=100 * cluster.cpu_at_rest(run.options.seconds / 2),
-                rss_mb=sum(node.rss_mb() for node in cluster.brokers) / nodes,
-            )
-            run.add(run.kind, delete_s=change(cluster.admin.delete_topics, names, 0))
+            idle_percent = 100 * cluster.cpu_at_rest(run.options.seconds / 2)
+            rss_mb = sum(node.rss_mb() for node in cluster.brokers) / nodes
+            run.add(create_s=create_s, idle_percent=idle_percent, rss_mb=rss_mb)
+
+            delete_s = time_change(cluster, admin.delete_topics, names, replicas=0)
+            run.add(delete_s=delete_s)
+
+
+def time_change(cluster, admin_method, topics, replicas):
+    """Creates or deletes topics. Returns the seconds until the log directories contain this number
+    of replicas.
+    """
+    start = time.monotonic()
+    for first in range(0, len(topics), TOPICS_PER_REQUEST):
+        futures = admin_method(topics[first : first + TOPICS_PER_REQUEST])
+        for future in futures.values():
+            future.result()
+
+    def is_complete():
+        # Frequent listings of the directories would compete with the nodes.
+        time.sleep(0.4)
+        return count_replicas(cluster) == replicas
+
+    wait_until(is_complete)
+    return time.monotonic() - start
+
+
+def count_replicas(cluster):
+    return sum(
+        name.startswith("topic-") and not name.endswith("-delete")
+        for node in cluster.brokers
+        for name in os.listdir(node.data_dir)
+    )
 
 
 def measure_sessions(run, session_ms, heartbeat_ms):
-    from confluent_kafka import Producer
-
     settings = {
         "broker.session.timeout.ms": session_ms,
         "broker.heartbeat.interval.ms": heartbeat_ms,
@@ -193,62 +239,60 @@ def measure_sessions(run, session_ms, heartbeat_ms):
         "log.initial.task.delay.ms": 0,
         "log.segment.delete.delay.ms": 1000,
     }
-    with (
-        tempfile.TemporaryDirectory(
-            prefix="bench-", dir=run.options.metadata_dir or run.options.dir
-        ) as metadata_dir,
-        closing(
-            BenchCluster(
-                run.kind,
-                run.work_dir,
-                run.tools,
-                settings | {"metadata.log.dir": metadata_dir} | dict(run.options.override),
-            )
-        ) as cluster,
-    ):
 
-        def produce(partition):
-            """Returns the acknowledged bytes per second."""
-            producer = Producer(
-                {
-                    "bootstrap.servers": cluster.bootstrap,
-                    "acks": "all",
-                    "linger.ms": 0,
-                    "log_level": 0,
-                }
-            )
-            value = bytes(100_000)
-            errors = []  # one for each delivery report; None if the record was acknowledged
-
-            end = time.monotonic() + run.options.seconds
-            while time.monotonic() < end:
-                if len(producer) < 50:
-                    producer.produce(
-                        "load",
-                        value,
-                        partition=partition,
-                        on_delivery=lambda error, _: errors.append(error),
-                    )
-                else:
-                    producer.poll(0.1)
-            return errors.count(None) * len(value) / run.options.seconds
-
-        cluster.create_topic("load", 3)
-        cluster.settle("load")
-
-        used_bytes = shutil.disk_usage(run.work_dir).used
-        with counting_incidents(run, cluster), ThreadPoolExecutor(4) as pool:
-            sync_s = pool.submit(longest_sync_s, metadata_dir, run.options.seconds)
-            run.add(
-                run.kind,
-                mb_per_s=sum(pool.map(produce, range(3))) / 1e6,
-                sync_s=sync_s.result(),
-                disk_gb=(shutil.disk_usage(run.work_dir).used - used_bytes) / 1e9,
-            )
+    metadata_parent = run.options.metadata_dir or run.options.dir
+    with tempfile.TemporaryDirectory(prefix="bench-", dir=metadata_parent) as metadata_dir:
+        settings["metadata.log.dir"] = metadata_dir
+        settings |= run.overrides
+        with closing(BenchCluster(run.kind, run.work_dir, run.tools, settings)) as cluster:
+            measure_under_load(run, cluster, metadata_dir)
 
     # The logs of three sizes can fill the disk. The other parts keep theirs, because ext4 is slow
     # to reuse many inodes that were just freed.
     shutil.rmtree(run.work_dir)
+
+
+def measure_under_load(run, cluster, metadata_dir):
+    seconds = run.options.seconds
+    cluster.create_topic(LOAD_TOPIC, LOAD_PARTITIONS)
+    cluster.settle(LOAD_TOPIC)
+
+    before_bytes = shutil.disk_usage(run.work_dir).used
+    with counting_incidents(run, cluster), ThreadPoolExecutor(LOAD_PARTITIONS + 1) as pool:
+        syncs = pool.submit(longest_sync_s, metadata_dir, seconds)
+        producers = [
+            pool.submit(saturate, cluster, partition, seconds)
+            for partition in range(LOAD_PARTITIONS)
+        ]
+        run.add(
+            mb_per_s=sum(producer.result() for producer in producers) / 1e6,
+            sync_s=syncs.result(),
+            disk_gb=(shutil.disk_usage(run.work_dir).used - before_bytes) / 1e9,
+        )
+
+
+def saturate(cluster, partition, seconds):
+    """Writes to a partition at full speed, and returns the acknowledged bytes per second."""
+    from confluent_kafka import Producer
+
+    producer = Producer(
+        {"bootstrap.servers": cluster.bootstrap, "acks": "all", "linger.ms": 0, "log_level": 0}
+    )
+    value = bytes(LOAD_RECORD_BYTES)
+    acknowledged = 0
+
+    def count(error, _message):
+        nonlocal acknowledged
+        if error is None:
+            acknowledged += 1
+
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        if len(producer) < QUEUED_RECORDS_MAX:
+            producer.produce(LOAD_TOPIC, value, partition=partition, on_delivery=count)
+        else:
+            producer.poll(0.1)
+    return acknowledged * LOAD_RECORD_BYTES / seconds
 
 
 def longest_sync_s(directory, seconds):
@@ -265,14 +309,10 @@ def longest_sync_s(directory, seconds):
 
 
 def measure_connections(run, count):
-    with ExitStack() as cleanup:
-        broker = BenchBroker(run.kind, run.work_dir, run.tools, dict(run.options.override))
-        cleanup.callback(broker.kill9)
-        broker.start()
+    with running_broker(run) as broker:
         prepare_machine(run)
         phases = drive("connections", broker, count=count)
         run.add(
-            run.kind,
             kept=phases["kept"]["operations"],
             cpu_us=1e6 * cpu(phases["connections"]) / count,
             rss_mb=phases["connections"]["rss_mb"],
@@ -280,32 +320,40 @@ def measure_connections(run, count):
 
 
 def measure_controller(run, brokers, partitions):
-    phases = {}
-    for options in ({}, {"load": True}):
-        prepare_machine(run)
-        phases |= drive(
-            "controller", dir=run.work_dir, brokers=brokers, partitions=partitions, **options
-        )
+    options = {"dir": run.work_dir, "brokers": brokers, "partitions": partitions}
+    prepare_machine(run)
+    phases = drive("controller", **options)
+
+    # A second process loads the snapshot that the first one has written.
+    prepare_machine(run)
+    phases |= drive("controller", **options, load=True)
 
     snapshot = max(run.work_dir.glob("*/*.checkpoint"))
     run.add(
-        run.kind,
         **{name: phase["seconds"] for name, phase in phases.items()},
         rss_mb=phases["load"]["rss_mb"],
         snapshot_mb=snapshot.stat().st_size / (1 << 20),
     )
 
 
-# Apache Kafka runs the first `kafka_sizes` sizes. It needs an open file and two memory maps for
-# each replica, and 1 GiB of heap for each node.
-Part = namedtuple("Part", "measure title sizes kafka_sizes figures")
+@dataclass
+class Part:
+    measure: Callable  # called with a Run and the numbers of one size
+    title: str  # formatted with the numbers of one size
+    sizes: list  # the numbers for each of SIZES
+    # Apache Kafka runs only this many of the sizes. It needs an open file and two memory maps for
+    # each replica, and 1 GiB of heap for each node.
+    kafka_sizes: int
+    figures: tuple
+
+
 PARTS = {
     "node": Part(
         measure_node,
-        "one node, {:,} partitions",
-        [(2000,), (10_000,), (100_000,)],
-        2,
-        (
+        title="one node, {:,} partitions",
+        sizes=[(2000,), (10_000,), (100_000,)],
+        kafka_sizes=2,
+        figures=(
             Figure("create_cpu_s", "CPU-s", at_most(1.5, "floor"), "creation", NOISY),
             Figure("idle_percent", "% of a core", at_most(0.5), "at rest"),
             Figure("rss_mb", "MB", at_most(150), "memory"),
@@ -316,10 +364,10 @@ PARTS = {
     ),
     "cluster": Part(
         measure_cluster,
-        "{} nodes, {:,} partitions",
-        [(4, 2000), (12, 20_000), (40, 20_000)],
-        1,
-        (
+        title="{} nodes, {:,} partitions",
+        sizes=[(4, 2000), (12, 20_000), (40, 20_000)],
+        kafka_sizes=1,
+        figures=(
             Figure("create_s", "s", name="creation"),
             Figure("delete_s", "s", name="deletion"),
             Figure("failed_heartbeats", "", at_most(0), "failed heartbeats"),
@@ -330,10 +378,10 @@ PARTS = {
     ),
     "sessions": Part(
         measure_sessions,
-        "session of {:,} ms, heartbeat every {} ms",
-        [(250, 50), (500, 100), (1000, 200)],
-        0,
-        (
+        title="session of {:,} ms, heartbeat every {} ms",
+        sizes=[(250, 50), (500, 100), (1000, 200)],
+        kafka_sizes=0,
+        figures=(
             Figure("mb_per_s", "MB/s", name="produced", more_is_better=True),
             Figure("disk_gb", "GB", name="disk space at the end"),
             Figure("sync_s", "s", name="longest fsync on the disk of the metadata logs"),
@@ -344,10 +392,10 @@ PARTS = {
     ),
     "connections": Part(
         measure_connections,
-        "{:,} connections",
-        [(5000,), (15_000,), (19_000,)],
-        3,
-        (
+        title="{:,} connections",
+        sizes=[(5000,), (15_000,), (19_000,)],
+        kafka_sizes=3,
+        figures=(
             Figure("kept", "", name="kept", more_is_better=True),
             Figure("cpu_us", "µs of CPU", name="each new one"),
             Figure("rss_mb", "MB", name="memory"),
@@ -355,10 +403,10 @@ PARTS = {
     ),
     "controller": Part(
         measure_controller,
-        "controller of {:,} brokers, {:,} partitions",
-        [(100, 200_000), (300, 600_000), (1000, 2_000_000)],
-        0,
-        (
+        title="controller of {:,} brokers, {:,} partitions",
+        sizes=[(100, 200_000), (300, 600_000), (1000, 2_000_000)],
+        kafka_sizes=0,
+        figures=(
             Figure("create", "s", name="creation"),
             Figure("heartbeats", "s", name="one heartbeat of each broker"),
             Figure("failover", "s", at_most(0.05), name="the same after an election"),
@@ -385,7 +433,7 @@ def measure(options, figures, run_dir, tools):
                     continue
 
                 work_dir = run_dir / f"{name}-{index}-{kind}"
-                run = Run(kind, work_dir, tools, options, partial(figures.add, title))
+                run = Run(kind, title, work_dir, tools, options, figures)
                 with optional_for_kafka(kind, title):
                     part.measure(run, *part.sizes[index])
 
@@ -393,7 +441,7 @@ def measure(options, figures, run_dir, tools):
                 yield Row(name, title, title, part.figures)
 
 
-def main():
+def parse_options():
     parser = argparse.ArgumentParser(
         prog="benches/run large_cluster",
         description=__doc__,
@@ -440,7 +488,11 @@ def main():
         options.size = ["small"]
         options.broker = ["ottla"]
         options.seconds = 6
+    return options
 
+
+def main():
+    options = parse_options()
     run_with_librdkafka()
     build("ottla-bench-driver")
     try:

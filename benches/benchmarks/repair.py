@@ -29,7 +29,7 @@ import tempfile
 import time
 import urllib.request
 import zlib
-from contextlib import closing
+from contextlib import closing, contextmanager
 from os import environ
 from pathlib import Path
 
@@ -43,7 +43,7 @@ LARGE = "large"
 LIVE = "live"
 BATCHES = {"acks": -1, "record_bytes": 1024, "batch_records": 15, "in_flight": 5}
 RECORDS_PER_S = 1000
-SINGLE = {
+LIVE_TRAFFIC = {
     "acks": -1,
     "record_bytes": 100,
     "batch_records": 1,
@@ -51,19 +51,16 @@ SINGLE = {
     "rate": RECORDS_PER_S,
 }
 WEEK_MS = 7 * 24 * 3600 * 1000
+# The highest rate of the scrubber with its default settings.
 BYTES_PER_S_MAX = 50 << 20
+INDEX_ENTRY_BYTES = 8
+# A position within the records of a batch, behind its header.
+DAMAGED_BYTE = 100
+
 OFF = "without the scrubber"
-SCRUBBERS = {
-    OFF: {"ottla.scrub.enable": "false"},
-    "scrubber with default settings": {
-        "ottla.scrub.enable": "true",
-        "ottla.scrub.interval.ms": WEEK_MS,
-    },
-    "scrubber at its highest default rate": {
-        "ottla.scrub.enable": "true",
-        "ottla.scrub.interval.ms": None,
-    },
-}
+DEFAULT = "scrubber with default settings"
+FASTEST = "scrubber at its highest default rate"
+NO_SCRUBBER = {"ottla.scrub.enable": "false"}
 
 REPAIRED = (
     rows.Figure("seconds", "s", rows.at_most(5), name="from discovery to repair"),
@@ -95,60 +92,58 @@ def written_bytes(node):
     return int(re.search(r"^write_bytes: (\d+)", counters, re.MULTILINE)[1])
 
 
-def restart(cluster, settings, while_stopped=lambda: None):
-    """Restarts the brokers of the large partition one by one. `while_stopped` runs while its leader
-    is down.
-    """
-    for node in reversed(cluster.brokers[:2]):
-        node.stop()
-        (node.data_dir / "scrub-checkpoint").unlink(missing_ok=True)
-        if node is cluster.brokers[0]:
-            while_stopped()
-        node.start(settings)
-        cluster.settle(LARGE)
-        cluster.settle(LIVE)
+@contextmanager
+def stopped(cluster, node, settings):
+    """Stops a node for the duration of the block, and starts it with these settings."""
+    node.stop()
+    # Without its checkpoint, the scrubber begins a new pass.
+    (node.data_dir / "scrub-checkpoint").unlink(missing_ok=True)
+    yield
+    node.start(settings)
+    cluster.settle(LARGE)
+    cluster.settle(LIVE)
+
+
+def restart(cluster, node, settings):
+    with stopped(cluster, node, settings):
+        pass
 
 
 def flip_bit(segment):
     """Damages the batch of the middle entry of the offset index. Returns its last offset."""
     index = segment.with_suffix(".index").read_bytes()
-    # An entry of the index has 8 bytes: the relative offset and the position of a batch.
-    middle_entry = len(index) // 16
-    delta, position = struct.unpack_from(">ii", index, middle_entry * 8)
+    middle_entry = len(index) // INDEX_ENTRY_BYTES // 2
+    relative_offset, position = struct.unpack_from(">ii", index, middle_entry * INDEX_ENTRY_BYTES)
 
     with segment.open("r+b") as file:
-        file.seek(position + 100)
+        file.seek(position + DAMAGED_BYTE)
         byte = file.read(1)[0]
-        file.seek(position + 100)
+        file.seek(position + DAMAGED_BYTE)
         file.write(bytes([byte ^ 1]))
-    return int(segment.stem) + delta
+
+    base_offset = int(segment.stem)
+    return base_offset + relative_offset
+
+
+def consume_one_record(leader, offset):
+    command = [environ["OTTLA_BIN"], "consume", LARGE, "-b", leader.bootstrap]
+    command += ["-p", "0", "--from", str(offset), "-c", "1"]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL, timeout=300)
 
 
 def measure_repair(figures, name, cluster):
-    leader = cluster.brokers[0]
-    closed = sorted(leader.partition_dir(LARGE).glob("*.log"))[:-1]
-    segment = closed[len(closed) // 2]
+    leader, follower = cluster.brokers[:2]
+    closed_segments = sorted(leader.partition_dir(LARGE).glob("*.log"))[:-1]
+    segment = closed_segments[len(closed_segments) // 2]
     original = checksum(segment)
 
-    offsets = []
-    restart(cluster, SCRUBBERS[OFF], lambda: offsets.append(flip_bit(segment)))
+    restart(cluster, follower, NO_SCRUBBER)
+    with stopped(cluster, leader, NO_SCRUBBER):
+        damaged_offset = flip_bit(segment)
 
     start = time.monotonic()
     before_bytes = written_bytes(leader)
-    consume = [
-        environ["OTTLA_BIN"],
-        "consume",
-        LARGE,
-        "-b",
-        leader.bootstrap,
-        "-p",
-        "0",
-        "--from",
-        str(offsets[0]),
-        "-c",
-        "1",
-    ]
-    subprocess.run(consume, check=True, stdout=subprocess.DEVNULL, timeout=300)
+    consume_one_record(leader, damaged_offset)
     wait_until(lambda: metric(leader, "ottla_log_repaired_segments_total"))
 
     seconds = time.monotonic() - start
@@ -177,8 +172,10 @@ def checksum(path):
 
 
 def measure_scrubber(cluster, settings, seconds):
-    leader = cluster.brokers[0]
-    restart(cluster, settings)
+    """Returns the CPU use of the leader at rest, the p99 of Produce, and the scrubber's rate."""
+    leader, follower = cluster.brokers[:2]
+    restart(cluster, follower, settings)
+    restart(cluster, leader, settings)
 
     start = time.monotonic()
     before_bytes = metric(leader, "ottla_scrub_read_bytes_total")
@@ -186,54 +183,71 @@ def measure_scrubber(cluster, settings, seconds):
     time.sleep(seconds)
     cpu_percent = 100 * (sum(leader.cpu()) - before_s) / (time.monotonic() - start)
 
-    size_bytes = int(RECORDS_PER_S * seconds * SINGLE["record_bytes"])
-    phases = drive("produce", **cluster.first_leader(), topic=LIVE, bytes=size_bytes, **SINGLE)
+    size_bytes = int(RECORDS_PER_S * seconds * LIVE_TRAFFIC["record_bytes"])
+    phases = drive(
+        "produce", **cluster.first_leader(), topic=LIVE, bytes=size_bytes, **LIVE_TRAFFIC
+    )
     p99_ms = phases["produce"]["p99_ms"]
 
     scrubbed_bytes = metric(leader, "ottla_scrub_read_bytes_total") - before_bytes
     mb_per_s = scrubbed_bytes / 1e6 / (time.monotonic() - start)
 
-    if bool(mb_per_s) != (settings["ottla.scrub.enable"] == "true"):
+    is_enabled = settings["ottla.scrub.enable"] == "true"
+    has_scrubbed = scrubbed_bytes != 0
+    if has_scrubbed != is_enabled:
         raise SystemExit(f"the scrubber has read {mb_per_s} MB/s with {settings}")
     return {"cpu_percent": cpu_percent, "p99_ms": p99_ms, "mb_per_s": mb_per_s}
 
 
-def measure(figures, repair_row, options, work_dir):
+def scrubber_settings(megabytes):
+    """Returns the settings of each run by its name, for a partition of this size."""
+    # The scrubber spreads a pass over half of the interval, so this one gives the highest rate.
+    shortest_interval_ms = 2 * 1000 * megabytes * 1_000_000 // BYTES_PER_S_MAX
+    return {
+        OFF: NO_SCRUBBER,
+        DEFAULT: {"ottla.scrub.enable": "true", "ottla.scrub.interval.ms": WEEK_MS},
+        FASTEST: {"ottla.scrub.enable": "true", "ottla.scrub.interval.ms": shortest_interval_ms},
+    }
+
+
+def measure_scrubbers(figures, cluster, options):
+    """Adds the figures of each run, relative to the run of its round without the scrubber."""
+    settings = scrubber_settings(options.megabytes)
+    runs = {}
+    for round_number, name in in_turn(options.rounds, tuple(settings)):
+        runs[round_number, name] = measure_scrubber(cluster, settings[name], options.seconds)
+
+    for (round_number, name), run in runs.items():
+        baseline = runs[round_number, OFF]
+        relative = {
+            "cpu_percent": max(run["cpu_percent"] - baseline["cpu_percent"], 0),
+            "times_p99": run["p99_ms"] / baseline["p99_ms"],
+        }
+        figures.add(name, "ottla", **(run | relative))
+
+
+def measure(figures, repair_name, options, work_dir):
+    size_bytes = options.megabytes * 1_000_000
     settings = {
         "log.initial.task.delay.ms": 0,
-        "log.segment.bytes": min(1 << 30, options.megabytes * 250_000),
-        **SCRUBBERS[OFF],
+        # Even a small partition needs closed segments.
+        "log.segment.bytes": min(1 << 30, size_bytes // 4),
+        **NO_SCRUBBER,
     }
     with closing(BenchCluster("ottla", work_dir, None, settings)) as cluster:
         cluster.brokers[0].overrides["ottla.metrics.listeners"] = f"127.0.0.1:{free_ports(1)[0]}"
         for topic, replicas in ((LARGE, 2), (LIVE, 3)):
             cluster.create_topic(topic, 1, replicas)
             cluster.settle(topic)
-        drive(
-            "produce",
-            **cluster.first_leader(),
-            topic=LARGE,
-            bytes=options.megabytes * 1_000_000,
-            **BATCHES,
-        )
+        drive("produce", **cluster.first_leader(), topic=LARGE, bytes=size_bytes, **BATCHES)
 
-        # A pass is spread over half of the interval.
-        fastest_ms = 2000 * options.megabytes * 1_000_000 // BYTES_PER_S_MAX
-        runs = {}
-        for number, name in in_turn(options.rounds, tuple(SCRUBBERS)):
-            scrubber = {key: value or fastest_ms for key, value in SCRUBBERS[name].items()}
-            runs[number, name] = measure_scrubber(cluster, scrubber, options.seconds)
-
-        for (number, name), run in runs.items():
-            off = runs[number, OFF]
-            compared = {
-                "cpu_percent": max(run["cpu_percent"] - off["cpu_percent"], 0),
-                "times_p99": run["p99_ms"] / off["p99_ms"],
-            }
-            figures.add(name, "ottla", **(run | compared))
-
+        measure_scrubbers(figures, cluster, options)
         for _ in range(options.rounds):
-            measure_repair(figures, repair_row, cluster)
+            measure_repair(figures, repair_name, cluster)
+
+
+def table_row(name, figures, also=()):
+    return rows.Row("repair", name, name, figures, guarantees=rows.REPLICATED, also=also)
 
 
 def parse():
@@ -260,13 +274,11 @@ def main():
     run_with_librdkafka()
     build("ottla-bench-driver", with_kafka=False)
 
-    repair_row = f"one damaged batch in {rows.size(options.megabytes)}"
+    repair_name = f"one damaged batch in {rows.size(options.megabytes)}"
     measured = [
-        rows.Row("repair", name, name, figures, guarantees=rows.REPLICATED, also=also)
-        for name, figures, also in (
-            (repair_row, REPAIRED, ()),
-            *((name, SCRUBBED, ("mb_per_s", "p99_ms")) for name in SCRUBBERS if name != OFF),
-        )
+        table_row(repair_name, REPAIRED),
+        table_row(DEFAULT, SCRUBBED, also=("mb_per_s", "p99_ms")),
+        table_row(FASTEST, SCRUBBED, also=("mb_per_s", "p99_ms")),
     ]
 
     figures = Figures()
@@ -274,7 +286,7 @@ def main():
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     try:
-        measure(figures, repair_row, options, run_dir)
+        measure(figures, repair_name, options, run_dir)
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
 

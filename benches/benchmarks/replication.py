@@ -10,13 +10,14 @@ medians.
     benches/run replication --broker ottla      without Apache Kafka
 
 Three combined nodes on loopback with default timeouts, replication factor 3,
-`min.insync.replicas=2`, and producers with `acks=all`. The clients write to one partition. CPU is
-that of all three nodes (user + system) without what they use at rest, which would otherwise count
-more on a busy machine, where a run takes longer. Times are not reliable there. The CPU per request
-at a fixed rate is lower there, because nodes handle late requests together. Batches have the
-default `batch.size` of librdkafka (1 MB) or of the Java producer (16 KB), with five requests in
-flight. At a fixed rate, every request has one record, and latencies are measured from the time when
-the request was due.
+`min.insync.replicas=2`, and producers with `acks=all`. The clients write to one partition. Batches
+have the default `batch.size` of librdkafka (1 MB) or of the Java producer (16 KB), with five
+requests in flight. At a fixed rate, every request has one record, and latencies are measured from
+the time when the request was due.
+
+CPU is that of all three nodes (user + system). Their use at rest is subtracted, because it would
+count more on a busy machine, where a run takes longer. On such a machine, times are not reliable,
+and the CPU per request at a fixed rate is lower, because nodes handle late requests together.
 
 The floor is three processes without a protocol (benches/driver/src/floor/replicated.rs). The leader
 appends each request to a file, sends it to two followers that do the same, and answers when both
@@ -46,10 +47,20 @@ from benches.lib.side_by_side import KINDS, Figures, build, cpu, drive, in_turn
 from compat.lib.jvm import ToolJvm
 from compat.lib.paths import TARGET
 
-ACKS_ALL = {"acks": -1}
 REPLICAS = 3
-SINGLE = {**ACKS_ALL, "record_bytes": 100, "batch_records": 1, "in_flight": 1000}
-LIVE = {**SINGLE, "rate": 1000}
+
+# Options of the load generator benches/driver.
+FULL_SPEED = {"acks": -1, "in_flight": 5}
+LARGE_BATCHES = {**FULL_SPEED, "record_bytes": 1024, "batch_records": 950}
+MEDIUM_BATCHES = {**FULL_SPEED, "record_bytes": 1024, "batch_records": 15}
+SMALL_RECORDS = {**FULL_SPEED, "record_bytes": 100, "batch_records": 150}
+SINGLE_RECORDS = {"acks": -1, "record_bytes": 100, "batch_records": 1, "in_flight": 1000}
+LIVE = {**SINGLE_RECORDS, "rate": 1000}
+
+# The keys of the two rows that have no `Row.work`.
+REST = "rest"
+CATCH_UP = "catch-up"
+
 FLOOR = "recv, crc32c, pwritev in three processes"
 # Three JVMs on two cores take minutes to compile their hot code.
 WARM_UPS = {"kafka": 8, "ottla": 1}
@@ -61,84 +72,55 @@ LATENCIES = tuple(
 TIMES_SINGLE = rows.Figure(
     "times_single", "x", rows.at_most(3), name="p99 compared with one replica", smoke=rows.NOISY
 )
-# Rows that need a cluster of their own, by `Row.part`.
-PARTS = {"tls": replicated_tls, "partitions": replicated_partitions}
+CPU_PER_REQUEST = rows.Figure(
+    "us_per_request", rows.US_PER_RECORD, rows.at_most(1.5, "floor"), name="CPU", smoke=rows.STEADY
+)
 
 
-def produced(record_bytes, batch_records, share):
-    return rows.Work(
-        "produce",
-        share,
-        options={
-            **ACKS_ALL,
-            "record_bytes": record_bytes,
-            "batch_records": batch_records,
-            "in_flight": 5,
-        },
-    )
-
-
-def row(key, name, figures, **options):
+def table_row(key, name, figures, **options):
     return rows.Row("replication", key, name, figures, guarantees=rows.REPLICATED, **options)
 
 
-def all_rows(megabytes):
-    at_rate = (
-        rows.Figure(
-            "us_per_request",
-            rows.US_PER_RECORD,
-            rows.at_most(1.5, "floor"),
-            name="CPU",
-            smoke=rows.STEADY,
-        ),
-        *LATENCIES,
-        TIMES_SINGLE,
+def full_speed_row(key, name, batches, share=1, in_smoke=True):
+    return table_row(
+        key,
+        name,
+        (CPU,),
+        floor=FLOOR,
+        also=("user", "system", "mb_per_s"),
+        work=rows.Work("produce", share, options=batches),
+        in_smoke=in_smoke,
     )
+
+
+def fixed_rate_row(records_per_s):
+    return table_row(
+        f"rate-{records_per_s}",
+        f"latency of {records_per_s:,} requests/s of one record of 100 B",
+        (CPU_PER_REQUEST, *LATENCIES, TIMES_SINGLE),
+        floor=FLOOR,
+        work=rows.Work("produce", records_per_s=records_per_s, options=SINGLE_RECORDS),
+    )
+
+
+def all_rows(missing_megabytes):
     return [
-        row(
-            "produce-large",
-            "produce 1 KiB, requests of 1 MB",
-            (CPU,),
-            floor=FLOOR,
-            also=("user", "system", "mb_per_s"),
-            work=produced(1024, 950, 1),
-            in_smoke=False,
+        full_speed_row(
+            "produce-large", "produce 1 KiB, requests of 1 MB", LARGE_BATCHES, in_smoke=False
         ),
-        row(
-            "produce-1024",
-            "produce 1 KiB, requests of 16 KB",
-            (CPU,),
-            floor=FLOOR,
-            also=("user", "system", "mb_per_s"),
-            work=produced(1024, 15, 1),
-        ),
-        row(
-            "produce-100",
-            "produce 100 B, requests of 16 KB",
-            (CPU,),
-            floor=FLOOR,
-            also=("user", "system", "mb_per_s"),
-            work=produced(100, 150, 0.5),
-        ),
-        *(
-            row(
-                f"rate-{rate}",
-                f"latency of {rate:,} requests/s of one record of 100 B",
-                at_rate,
-                floor=FLOOR,
-                work=rows.Work("produce", records_per_s=rate, options=SINGLE),
-            )
-            for rate in (500, 3000)
-        ),
-        row(
-            "rest",
+        full_speed_row("produce-1024", "produce 1 KiB, requests of 16 KB", MEDIUM_BATCHES),
+        full_speed_row("produce-100", "produce 100 B, requests of 16 KB", SMALL_RECORDS, share=0.5),
+        fixed_rate_row(500),
+        fixed_rate_row(3000),
+        table_row(
+            REST,
             "at rest, per second",
             (rows.Figure("cpu_ms", "ms of CPU", smoke=rows.STEADY),),
             also=("rss_mb",),
         ),
-        row(
-            "catch-up",
-            f"catch-up of a follower that lacks {rows.size(megabytes)}",
+        table_row(
+            CATCH_UP,
+            f"catch-up of a follower that lacks {rows.size(missing_megabytes)}",
             (
                 rows.Figure("mb_per_s", "MB/s", smoke=rows.NOISY, more_is_better=True),
                 rows.Figure("p99_ms", "ms", name="p99 of other traffic", smoke=rows.NOISY),
@@ -147,11 +129,19 @@ def all_rows(megabytes):
             also=("cpu_s", "p50_ms"),
             in_smoke=False,
         ),
-        *(one for part in PARTS.values() for one in part.ROWS),
+        *replicated_tls.ROWS,
+        *replicated_partitions.ROWS,
     ]
 
 
-def options_of(work, options):
+def is_selected(row, options):
+    if options.smoke and not row.in_smoke:
+        return False
+    return not options.only or any(text.lower() in row.name.lower() for text in options.only)
+
+
+def driver_options(work, options):
+    """Returns the options of the load generator for a workload, with the size of this run."""
     if work.records_per_s:
         count = int(work.records_per_s * options.seconds)
         return {
@@ -162,72 +152,81 @@ def options_of(work, options):
     return {**work.options, "bytes": int(options.megabytes * 1e6 * work.share)}
 
 
-def measure_part(figures, kind, part, measured, options, work_dir, tools):
-    if part in PARTS:
-        if kind != "floor":
-            PARTS[part].measure(figures, kind, options, work_dir, tools)
-        elif part == "tls":
-            replicated_tls.measure_floor(figures, options, work_dir)
-    elif kind == "floor":
-        measure_floor(figures, measured, options, work_dir)
-    else:
-        measure_cluster(figures, kind, measured, options, work_dir, tools)
+def measure(figures, selected, options, run_dir, tools):
+    """Measures the selected rows. Each part of the table gets a cluster of its own."""
+    for number, kind in in_turn(options.rounds, ("floor", *options.broker)):
+        for part, part_rows in itertools.groupby(selected, key=lambda row: row.part):
+            work_dir = run_dir / f"{kind}-{number}-{part}"
+            match part, kind:
+                case "replication", "floor":
+                    measure_floor(figures, list(part_rows), options, work_dir)
+                case "replication", _:
+                    measure_cluster(figures, kind, list(part_rows), options, work_dir, tools)
+                case "tls", "floor":
+                    replicated_tls.measure_floor(figures, options, work_dir)
+                case "tls", _:
+                    replicated_tls.measure(figures, kind, options, work_dir, tools)
+                case "partitions", "floor":
+                    pass  # These rows have no floor.
+                case "partitions", _:
+                    replicated_partitions.measure(figures, kind, options, work_dir, tools)
+            shutil.rmtree(work_dir, ignore_errors=True)
 
 
-def measure_floor(figures, measured, options, work_dir):
+def measure_floor(figures, selected, options, work_dir):
     work_dir.mkdir()
-    for one in measured:
-        if one.key == "rest":
-            continue
-        if one.work:
-            phases = drive("floor-replicated", dir=work_dir, **options_of(one.work, options))
-            add(figures, one, "floor", phases["floor-replicated"])
-        else:
-            phase = drive(
-                "floor-follower-catch-up",
-                dir=work_dir,
-                missing_bytes=options.missing_megabytes * 1_000_000,
-                **LIVE,
+    for row in selected:
+        if row.key == CATCH_UP:
+            missing_bytes = options.missing_megabytes * 1_000_000
+            phases = drive(
+                "floor-follower-catch-up", dir=work_dir, missing_bytes=missing_bytes, **LIVE
             )
-            add(figures, one, "floor", phase["floor-follower-catch-up"])
+            add_phase(figures, row, "floor", phases["floor-follower-catch-up"])
+        elif row.work:
+            phases = drive("floor-replicated", dir=work_dir, **driver_options(row.work, options))
+            add_phase(figures, row, "floor", phases["floor-replicated"])
 
 
-def measure_cluster(figures, kind, measured, options, work_dir, tools):
+def measure_cluster(figures, kind, selected, options, work_dir, tools):
     with closing(BenchCluster(kind, work_dir, tools)) as cluster:
         for number in range(WARM_UPS[kind]):
             warm_up(cluster, number, options)
-        idle = cluster.cpu_at_rest(options.seconds)
+        idle_cores = cluster.cpu_at_rest(options.seconds)
 
-        for one in measured:
-            if one.work:
-                work = options_of(one.work, options)
-                touch_memory(work_dir, REPLICAS * work["bytes"])
-                phase = produce(cluster, one.key, **work)
-                if one.work.records_per_s:
-                    single = produce(cluster, f"{one.key}-single", replicas=1, **work)
-                    phase["times_single"] = phase["p99_ms"] / single["p99_ms"]
-                add(figures, one, kind, phase, idle)
-            elif one.key == "rest":
-                figures.add(
-                    one.name,
-                    kind,
-                    cpu_ms=1000 * idle,
-                    rss_mb=sum(node.rss_mb() for node in cluster.brokers),
-                )
-            else:
+        for row in selected:
+            if row.key == REST:
+                rss_mb = sum(node.rss_mb() for node in cluster.brokers)
+                figures.add(row.name, kind, cpu_ms=1000 * idle_cores, rss_mb=rss_mb)
+            elif row.key == CATCH_UP:
                 phase = catch_up(cluster, options.missing_megabytes * 1_000_000)
-                add(figures, one, kind, phase, idle)
+                add_phase(figures, row, kind, phase, idle_cores)
+            else:
+                phase = run_workload(cluster, row, options, work_dir)
+                add_phase(figures, row, kind, phase, idle_cores)
 
 
 def warm_up(cluster, number, options):
-    large_bytes = options.megabytes * 500_000
-    produce(cluster, f"warm-large-{number}", **produced(1024, 15, 1).options, bytes=large_bytes)
+    large_bytes = options.megabytes * 1_000_000 // 2
+    produce(cluster, f"warm-large-{number}", **MEDIUM_BATCHES, bytes=large_bytes)
 
     small_bytes = int(LIVE["rate"] * LIVE["record_bytes"] * options.seconds)
     produce(cluster, f"warm-small-{number}", **LIVE, bytes=small_bytes)
 
 
+def run_workload(cluster, row, options, work_dir):
+    """Returns the measurements. A workload with a fixed rate is repeated with one replica."""
+    workload = driver_options(row.work, options)
+    touch_memory(work_dir, REPLICAS * workload["bytes"])
+    phase = produce(cluster, row.key, **workload)
+
+    if row.work.records_per_s:
+        unreplicated = produce(cluster, f"{row.key}-single", replicas=1, **workload)
+        phase["times_single"] = phase["p99_ms"] / unreplicated["p99_ms"]
+    return phase
+
+
 def produce(cluster, topic, replicas=REPLICAS, **options):
+    """Creates a topic, writes to it, and returns the measurements."""
     create(cluster, topic, replicas)
     return drive("produce", **cluster.first_leader(), topic=topic, **options)["produce"]
 
@@ -239,21 +238,15 @@ def create(cluster, topic, replicas=REPLICAS):
 
 def catch_up(cluster, size_bytes):
     """Returns the phase in which a restarted follower fetches the bytes that it has missed."""
-    produce(cluster, "missed", **produced(1024, 15, 1).options, bytes=1_000_000)
+    produce(cluster, "missed", **MEDIUM_BATCHES, bytes=1_000_000)
     create(cluster, "live")
 
     leader = cluster.brokers[0]
     follower = next(node for node in cluster.brokers[1:] if node.id != cluster.controller())
     follower.stop()
-    drive(
-        "produce",
-        **cluster.first_leader(),
-        topic="missed",
-        **produced(1024, 15, 1).options,
-        bytes=size_bytes,
-    )
+    drive("produce", **cluster.first_leader(), topic="missed", **MEDIUM_BATCHES, bytes=size_bytes)
 
-    touch_memory(cluster.brokers[0].work_dir, size_bytes)
+    touch_memory(leader.work_dir, size_bytes)
     log_bytes = sum(path.stat().st_size for path in leader.partition_dir("missed").glob("*.log"))
     follower.launch()
     phase = drive(
@@ -267,15 +260,16 @@ def catch_up(cluster, size_bytes):
     return phase["follower-catch-up"]
 
 
-def add(figures, one, kind, phase, idle=0.0):
-    """Adds the figures of a phase, without the `idle` CPU seconds per second at rest."""
-    used = max(1 - idle * phase["seconds"] / cpu(phase), 0)
-    user = used * phase["cpu_user_s"]
-    system = used * phase["cpu_system_s"]
+def add_phase(figures, row, kind, phase, idle_cores=0.0):
+    """Adds the figures of a phase, without the CPU time that the nodes would have used at rest."""
+    idle_cpu_s = idle_cores * phase["seconds"]
+    workload_fraction = max(1 - idle_cpu_s / cpu(phase), 0)
+    user = workload_fraction * phase["cpu_user_s"]
+    system = workload_fraction * phase["cpu_system_s"]
     gigabytes = phase["bytes"] / 1e9
 
     figures.add(
-        one.name,
+        row.name,
         kind,
         cpu=(user + system) / gigabytes,
         user=user / gigabytes,
@@ -332,14 +326,7 @@ def main():
     options = parse()
     run_with_librdkafka()
 
-    measured = [
-        one for one in all_rows(options.missing_megabytes) if one.in_smoke or not options.smoke
-    ]
-    measured = [
-        one
-        for one in measured
-        if not options.only or any(text.lower() in one.name.lower() for text in options.only)
-    ]
+    measured = [row for row in all_rows(options.missing_megabytes) if is_selected(row, options)]
     if not measured:
         sys.exit(f"no row matches --only {options.only}")
 
@@ -350,11 +337,7 @@ def main():
     figures = Figures()
     tools = ToolJvm(run_dir)
     try:
-        for number, kind in in_turn(options.rounds, ("floor", *options.broker)):
-            for part, of_part in itertools.groupby(measured, key=lambda one: one.part):
-                work_dir = run_dir / f"{kind}-{number}-{part}"
-                measure_part(figures, kind, part, list(of_part), options, work_dir, tools)
-                shutil.rmtree(work_dir, ignore_errors=True)
+        measure(figures, measured, options, run_dir, tools)
     finally:
         tools.close()
         shutil.rmtree(run_dir, ignore_errors=True)

@@ -94,7 +94,14 @@ def run(options, run_dir):
     return figures
 
 
-def main():
+def table_row(name, has_floor):
+    # Only the compaction of a compressed topic has a target.
+    has_target = has_floor and name.startswith("cleaning")
+    figure = CODEC_CPU if has_target else CPU
+    return rows.Row("scale", name, name, (figure,), floor=FLOOR if has_floor else "", also=ALSO)
+
+
+def parse_options():
     parser = argparse.ArgumentParser(
         prog="benches/run scale",
         description=__doc__,
@@ -120,16 +127,25 @@ def main():
     )
     options = parser.parse_args()
 
-    BenchBroker.is_smoke_test = options.smoke
-    options.only = options.only or (("groups", "cleaner") if options.smoke else PARTS)
-    options.protocol = options.protocol or (
-        ["classic"] if options.smoke else ["classic", "consumer"]
-    )
-    options.rounds = options.rounds or (3 if options.full else 1)
+    if options.smoke:
+        options.only = options.only or ("groups", "cleaner")
+        options.protocol = options.protocol or ["classic"]
+    else:
+        options.only = options.only or PARTS
+        options.protocol = options.protocol or ["classic", "consumer"]
+
     if options.full:
+        options.rounds = options.rounds or 3
         options.megabytes = options.megabytes or 1000
     else:
+        options.rounds = options.rounds or 1
         options.megabytes = options.megabytes or (20 if options.smoke else 200)
+    return options
+
+
+def main():
+    options = parse_options()
+    BenchBroker.is_smoke_test = options.smoke
 
     build("ottla-bench-driver")
     run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
@@ -138,17 +154,7 @@ def main():
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
 
-    measured = [
-        rows.Row(
-            "scale",
-            name,
-            name,
-            (CODEC_CPU if name.startswith("cleaning") and "floor" in kinds else CPU,),
-            FLOOR if "floor" in kinds else "",
-            also=ALSO,
-        )
-        for name, kinds in figures.rows.items()
-    ]
+    measured = [table_row(name, "floor" in kinds) for name, kinds in figures.rows.items()]
 
     text = report.markdown(figures, measured)
     print(text)

@@ -6,17 +6,24 @@ benches/lib/object_store.py, which needs little CPU time and can add a latency.
     benches/run tiered              1 GB of records and a million segments, three rounds
     benches/run tiered --smoke      100 MB and 10,000 segments, one round
 
-Upload: CPU time of the broker while it copies all segments. curl uploads the same files, and
-openssl adds the hash that a signed request needs. Cold read: one consumer after a restart. curl
-downloads the objects in ranges of 4 MiB, 16 at a time, and discards them. The floor of the read
-downloads them in one thread, computes checksums and sends the bytes
-(benches/driver/src/floor/download.rs). First record: a consumer in the middle of a segment, after a
-restart. The time without a latency is subtracted. Short readers: ten consumers that each read 5 MB
-at different offsets. Many readers: 100 consumers at different offsets. Memory is the growth of the
-anonymous resident set. The p99 of Produce is measured as in benches/lib/background.py, with the
-store at idle priority. As a control (column "floor"), curl makes the transfers at idle priority
-instead of the broker. Metadata: time and memory of a start with that many remote segments in
-`__remote_log_metadata`.
+The rows of the result table:
+
+    upload            CPU time of the broker while it copies all segments. curl uploads the same
+                      files, and openssl adds the hash that a signed request needs.
+    cold read         One consumer after a restart. curl downloads the objects in ranges of 4 MiB,
+                      16 at a time, and discards them. The floor, which is the same work without a
+                      broker, downloads them in one thread, computes checksums and sends the bytes
+                      (benches/driver/src/floor/download.rs).
+    first record      Round trips to the store for a record in the middle of a segment, after a
+                      restart.
+    short readers     Ten consumers that each read 5 MB at different offsets.
+    many readers      100 consumers at different offsets. Memory is the growth of the anonymous
+                      resident set.
+    beside an upload  The p99 of Produce while the broker uploads another topic.
+    metadata          Time and memory of a start with many segments in `__remote_log_metadata`.
+
+The p99 of Produce is measured as in benches/lib/background.py, with the store at idle priority. As
+a control (column "floor"), curl makes the transfers at idle priority instead of the broker.
 """
 
 import argparse
@@ -46,12 +53,21 @@ from compat.lib.paths import ROOT, TARGET
 from compat.lib.ports import free_ports
 
 TOPIC = "tiered"
+# The topic that is uploaded while the p99 of Produce is measured.
+SECOND_TOPIC = "second"
+METADATA_TOPIC = "__remote_log_metadata"
+# With these settings, the broker uploads a topic and deletes its local segments.
+REMOTE_ONLY = ("remote.storage.enable=true", "local.retention.ms=1")
 RECORD_BYTES = 1024
 RANGE_BYTES = 4 << 20
 LATENCY_S = 0.05
+# Long enough to make the number of round trips independent of the load of the machine.
+LONG_LATENCY_S = 0.4
 READERS = 100
 STORES = ("MinIO", "emulator")
-SHARE = rows.Figure(
+
+# The figure "share" is a ratio. The unit of each row names its divisor.
+THROUGHPUT = rows.Figure(
     "share", "x curl", rows.Target(0.8, at_least=True), name="throughput", smoke=rows.NOISY
 )
 P99 = rows.Figure(
@@ -62,8 +78,8 @@ ROWS = {
         rows.Figure("share", "x curl and openssl", rows.at_most(1.5), name="CPU", smoke=rows.NOISY),
     ),
     "beside an upload": (P99,),
-    "cold read": (SHARE, rows.Figure("cpu", rows.CPU, rows.at_most(1.5, "floor"), name="CPU")),
-    "cold read, 50 ms per request": (SHARE,),
+    "cold read": (THROUGHPUT, rows.Figure("cpu", rows.CPU, rows.at_most(1.5, "floor"), name="CPU")),
+    "cold read, 50 ms per request": (THROUGHPUT,),
     "first record": (
         rows.Figure(
             "round_trips", "round trips", rows.at_most(3), name="latency", smoke=rows.NOISY
@@ -80,56 +96,112 @@ ROWS = {
 }
 
 
+class Store:
+    """A running object store of one of the kinds in STORES, and the curl commands for it."""
+
+    def __init__(self, kind, directory, emulator_port):
+        self.kind = kind
+        self.directory = directory
+        directory.mkdir(parents=True)
+        self.set_latency(0)
+
+        if kind == "MinIO":
+            minio = minio_server.Minio(directory)
+            self.process = minio.process
+            self.address = minio.address
+        else:
+            script = ROOT / "benches/lib/object_store.py"
+            self.process = subprocess.Popen([sys.executable, script, directory, str(emulator_port)])
+            self.address = f"127.0.0.1:{emulator_port}"
+        self.url = f"http://{self.address}"
+
+    def set_latency(self, seconds):
+        """Sets the delay of each request to the emulator. MinIO ignores it."""
+        # The rename keeps the emulator from reading an incomplete file.
+        (self.directory / "new").write_text(str(seconds))
+        (self.directory / "new").replace(self.directory / "latency_s")
+
+    def lower_priority(self):
+        pid = str(self.process.pid)
+        subprocess.run(["chrt", "--all-tasks", "--idle", "--pid", "0", pid], check=True)
+
+    def segment_sizes(self):
+        """Returns the sizes of the segments of TOPIC, by the path of their URL."""
+        sizes = {}
+        for path in self.directory.glob(f"bucket/prefix/{TOPIC}-*/*/*.log"):
+            key = str(path.relative_to(self.directory))
+            sizes[key] = int(urlopen(f"{self.url}/{key}").headers["Content-Length"])
+        return sizes
+
+    def upload_command(self, file):
+        return ["curl", "-sf", "-H", "Expect:", "-T", str(file), f"{self.url}/bucket/plain"]
+
+    def download_command(self, passes=1):
+        """Returns the command that downloads all segments of TOPIC this many times."""
+        transfers = []
+        for key, size_bytes in self.segment_sizes().items():
+            for first in range(0, size_bytes, RANGE_BYTES):
+                last = first + RANGE_BYTES - 1
+                transfers.append(
+                    f'url = "{self.url}/{key}"\nrange = {first}-{last}\noutput = /dev/null\n'
+                )
+
+        config = self.directory.parent / "curl.config"
+        config.write_text("next\n".join(passes * transfers))
+        parallel = ["-Z", "--parallel-immediate", "--parallel-max", "16"]
+        return ["curl", "--no-progress-meter", *parallel, "-K", str(config)]
+
+    def time_download(self):
+        """Returns the seconds in which curl downloads all segments of TOPIC."""
+        command = self.download_command()
+        return timed(lambda: subprocess.run(command, check=True))
+
+
 class Bench:
     """A store and a broker that uses it. `stack` kills both."""
 
-    def __init__(self, stack, work_dir, megabytes, store):
-        self.store = work_dir / "store"
-        port, self.metrics_port = free_ports(2)
-        self.size_bytes = megabytes * 1_000_000
-        self.store.mkdir(parents=True)
-        self.set_latency(0)
+    def __init__(self, stack, work_dir, megabytes, store_kind):
+        emulator_port, self.metrics_port = free_ports(2)
+        self.topic_bytes = megabytes * 1_000_000
 
-        if store == "MinIO":
-            minio = minio_server.Minio(self.store)
-            self.server = minio.process
-            self.address = minio.address
-        else:
-            self.server = subprocess.Popen(
-                [sys.executable, ROOT / "benches/lib/object_store.py", self.store, str(port)]
-            )
-            self.address = f"127.0.0.1:{port}"
-        stack.callback(self.server.kill)
-        self.url = f"http://{self.address}"
+        self.store = Store(store_kind, work_dir / "store", emulator_port)
+        stack.callback(self.store.process.kill)
 
-        self.broker = BenchBroker(
-            "ottla",
-            work_dir / "broker",
-            None,
-            {
-                **minio_server.settings(self.address),
-                "ottla.console.listeners": f"127.0.0.1:{self.metrics_port}",
-                "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
-                "log.segment.bytes": self.size_bytes // 4,
-                "log.initial.task.delay.ms": 0,
-                "log.retention.check.interval.ms": 200,
-                "remote.log.manager.task.interval.ms": 200,
-            },
-        )
+        settings = {
+            **minio_server.settings(self.store.address),
+            "ottla.console.listeners": f"127.0.0.1:{self.metrics_port}",
+            "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
+            "log.segment.bytes": self.topic_bytes // 4,
+            "log.initial.task.delay.ms": 0,
+            "log.retention.check.interval.ms": 200,
+            "remote.log.manager.task.interval.ms": 200,
+        }
+        self.broker = BenchBroker("ottla", work_dir / "broker", None, settings)
         stack.callback(self.broker.kill9)
         self.broker.start()
 
-    def set_latency(self, seconds):
-        (self.store / "new").write_text(str(seconds))
-        (self.store / "new").replace(self.store / "latency_s")
-
-    def command(self, *arguments):
+    def ottla_command(self, *arguments):
         return [os.environ["OTTLA_BIN"], *map(str, arguments), "-b", self.broker.bootstrap]
 
     def ottla(self, *arguments):
-        return subprocess.run(
-            self.command(*arguments), capture_output=True, check=True, timeout=300
-        ).stdout
+        command = self.ottla_command(*arguments)
+        return subprocess.run(command, capture_output=True, check=True, timeout=300).stdout
+
+    def fill(self, topic):
+        drive(
+            "produce",
+            self.broker,
+            topic=topic,
+            bytes=self.topic_bytes,
+            acks=1,
+            record_bytes=RECORD_BYTES,
+            batch_records=15,
+            in_flight=5,
+        )
+        subprocess.run(["sync"], check=True)
+
+    def local_segments(self, topic):
+        return sorted(self.broker.partition_dir(topic).glob("*.log"))
 
     def wait_until_remote(self):
         def is_only_remote():
@@ -142,6 +214,7 @@ class Bench:
         wait_until(is_only_remote)
 
     def restart(self):
+        """Restarts the broker, which empties its caches."""
         self.broker.restart()
         self.wait_until_remote()
 
@@ -150,236 +223,223 @@ class Bench:
         anonymous_kib = int(re.search(r"RssAnon:\s*(\d+)", status)[1])
         return anonymous_kib << 10
 
-    def fill(self, topic):
-        drive(
-            "produce",
-            self.broker,
-            topic=topic,
-            bytes=self.size_bytes,
-            acks=1,
-            record_bytes=RECORD_BYTES,
-            batch_records=15,
-            in_flight=5,
-        )
-        subprocess.run(["sync"], check=True)
-
-    def upload(self):
-        files = sorted(self.broker.partition_dir(TOPIC).glob("*.log"))
-        before_s = children_cpu_s()
-        subprocess.run(
-            ["openssl", "dgst", "-sha256", *files], check=True, stdout=subprocess.DEVNULL
-        )
-        for command in self.curl_uploads(TOPIC):
-            subprocess.run(command, check=True)
-        plain_s = children_cpu_s() - before_s
-
-        before_s = sum(self.broker.cpu())
-        self.ottla(
-            "config",
-            "set",
-            f"topic/{TOPIC}",
-            "remote.storage.enable=true",
-            "local.retention.ms=1",
-            "--yes",
-        )
-        self.wait_until_remote()
-        return {"share": (sum(self.broker.cpu()) - before_s) / plain_s}
-
-    def objects(self):
-        """Returns the sizes of the segments in the store, by bucket and key."""
-        keys = [
-            str(path.relative_to(self.store))
-            for path in self.store.glob(f"bucket/prefix/{TOPIC}-*/*/*.log")
-        ]
-        return {key: int(urlopen(f"{self.url}/{key}").headers["Content-Length"]) for key in keys}
-
-    def download_floor(self):
-        phases = [
-            drive(
-                "floor-download", dir=self.store, store=self.address, object=key, object_bytes=size
-            )["floor-download"]
-            for key, size in self.objects().items()
-            if size >= RANGE_BYTES
-        ]
-
-        size_bytes = sum(phase["bytes"] for phase in phases)
-        seconds = sum(phase["seconds"] for phase in phases)
-        return {
-            "share": self.curl_s() / seconds,
-            "mb_per_s": size_bytes / 1e6 / seconds,
-            "cpu": sum(map(cpu, phases)) * 1e9 / size_bytes,
-        }
-
-    def curl_download(self, passes=1):
-        """Returns the command that downloads all segments."""
-        ranges = [
-            f'url = "{self.url}/{key}"\nrange = {at}-{at + RANGE_BYTES - 1}\noutput = /dev/null\n'
-            for key, size in self.objects().items()
-            for at in range(0, size, RANGE_BYTES)
-        ]
-        config = self.store.parent / "curl.config"
-        config.write_text("next\n".join(passes * ranges))
-        return [
-            "curl",
-            "--no-progress-meter",
-            "-Z",
-            "--parallel-immediate",
-            "--parallel-max",
-            "16",
-            "-K",
-            str(config),
-        ]
-
-    def curl_s(self):
-        command = self.curl_download()
-        return timed(lambda: subprocess.run(command, check=True))
-
-    def curl_uploads(self, topic):
-        """Returns a command for each local segment that uploads it."""
-        files = sorted(self.broker.partition_dir(topic).glob("*.log"))
-        return [
-            ["curl", "-sf", "-H", "Expect:", "-T", str(file), f"{self.url}/bucket/plain"]
-            for file in files
-        ]
-
-    def cold_read(self, latency_s):
-        self.restart()
-        self.set_latency(latency_s)
-        plain_s = self.curl_s()
-        phase = drive("consume", self.broker, topic=TOPIC, bytes=self.size_bytes)["consume"]
-        return {
-            "share": plain_s / phase["seconds"],
-            "mb_per_s": self.size_bytes / 1e6 / phase["seconds"],
-            "cpu": cpu(phase) * 1e9 / phase["bytes"],
-        }
-
-    def read_at(self, share, count):
-        offset = int(share * self.size_bytes / RECORD_BYTES)
-        self.ottla("consume", TOPIC, "-p", 0, "--from", offset, "-c", count)
-
-    def first_record(self):
-        times = []
-        # The longer latency makes the result independent of the load of the machine.
-        for latency_s in (0, 0.4):
-            self.restart()
-            self.set_latency(latency_s)
-            times.append(timed(lambda: self.read_at(0.4, 1)))
-        return {"round_trips": (times[1] - times[0]) / 0.4}
-
-    def readers(self, count, size_bytes):
-        """Empties the broker's memory, and returns the driver's options for consumers at different
-        offsets.
-        """
-        self.set_latency(LATENCY_S)
-        self.restart()
+    def reader_options(self, consumers, size_bytes):
+        """Returns the driver's options for consumers that start at evenly spaced offsets."""
         return {
             "topic": TOPIC,
-            "consumers": count,
+            "consumers": consumers,
             "bytes": size_bytes,
-            "spacing": self.size_bytes // RECORD_BYTES // count,
+            "spacing": self.topic_bytes // RECORD_BYTES // consumers,
         }
 
-    def short_readers(self):
-        options = self.readers(10, 5_000_000)
-        read_bytes = drive("consume", self.broker, **options)["consume"]["bytes"]
 
-        # The read-ahead continues after the consumers have stopped.
-        time.sleep(1)
-        metrics = urlopen(f"http://127.0.0.1:{self.metrics_port}/metrics").read().decode()
-        fetched = re.search(r"^\w+remotefetchbytes_total\S* (\S+)$", metrics, re.MULTILINE)
-        return {"share": float(fetched[1]) / read_bytes}
-
-    def lower_priority_of_store(self):
-        subprocess.run(
-            ["chrt", "--all-tasks", "--idle", "--pid", "0", str(self.server.pid)], check=True
-        )
-
-    def many_readers(self):
-        options = self.readers(READERS, 3 * self.size_bytes // READERS)
-        before = peak = self.anonymous_bytes()
-        with ThreadPoolExecutor(1) as pool:
-            result = pool.submit(
-                beside, self.broker, driver_command("consume", self.broker, **options)
-            )
-            while not result.done():
-                peak = max(peak, self.anonymous_bytes())
-                time.sleep(0.1)
-        return {**result.result(), "mib": (peak - before) / (1 << 20)}
-
-    def beside_upload(self):
-        last = shlex.quote(str(max(self.broker.partition_dir("second").glob("*.log"))))
-        return beside(
-            self.broker,
-            self.command(
-                "config",
-                "set",
-                "topic/second",
-                "remote.storage.enable=true",
-                "local.retention.ms=1",
-                "--yes",
-            ),
-            ["sh", "-c", f"while [ -e {last} ]; do sleep 0.1; done"],
-        )
-
-    def metadata(self, segments):
-        from confluent_kafka import Producer
-
-        self.set_latency(0)
-        self.ottla(
-            "config", "set", "topic/__remote_log_metadata", "flush.messages=1000000000", "--yes"
-        )
-        producer = Producer({"bootstrap.servers": self.broker.bootstrap, "log_level": 0})
-
-        for number in range(segments):
-            ids = struct.pack(">B1s8xqib8xqb", 2, b"t", 1, number % 1000, 0, number, 0)
-            start = number // 1000 * 100
-            producer.produce(
-                "__remote_log_metadata",
-                b"\1\0\0"
-                + ids
-                + struct.pack(">qqiqqBiqbi3x", start, start + 99, 1, 0, 0, 2, 0, start, 0, 1 << 20),
-            )
-            producer.produce(
-                "__remote_log_metadata", b"\1\1\0" + ids + struct.pack(">iqbbb", 1, 0, 0, 1, 0)
-            )
-            if number % 20_000 == 0:
-                producer.flush()
-        producer.flush()
-
-        self.broker.stop()
-        start_s = time.monotonic()
-        self.broker.start()
-        self.wait_until_remote()
-        seconds = time.monotonic() - start_s
-
-        if "invalid record" in self.broker.log_text():
-            raise SystemExit("the broker has ignored the records of the benchmark")
-        return {"seconds": seconds, "mb": self.anonymous_bytes() / 1e6}
-
-
-def measure(bench, store, segments):
-    """Yields the row, the column and the figures."""
+def measure(bench, segment_count):
+    """Yields the row, the column and the figures of each measurement."""
+    store = bench.store
     bench.fill(TOPIC)
-    yield "upload", "ottla", bench.upload()
-    yield "cold read", "floor", bench.download_floor()
-    yield "cold read", "ottla", bench.cold_read(0)
+    yield "upload", "ottla", measure_upload(bench)
+    yield "cold read", "floor", measure_download_floor(store)
+    yield "cold read", "ottla", measure_cold_read(bench, latency_s=0)
 
-    if store == "emulator":
-        yield "cold read, 50 ms per request", "ottla", bench.cold_read(LATENCY_S)
-        yield "first record", "ottla", bench.first_record()
-    yield "short readers", "ottla", bench.short_readers()
+    if store.kind == "emulator":
+        yield "cold read, 50 ms per request", "ottla", measure_cold_read(bench, LATENCY_S)
+        yield "first record", "ottla", measure_first_record(bench)
+    yield "short readers", "ottla", measure_short_readers(bench)
 
-    bench.lower_priority_of_store()
-    yield "many readers", "ottla", bench.many_readers()
-    yield "many readers", "floor", beside(bench.broker, bench.curl_download(passes=3))
+    store.lower_priority()
+    yield "many readers", "ottla", measure_many_readers(bench)
+    yield "many readers", "floor", beside(bench.broker, store.download_command(passes=3))
 
-    bench.set_latency(0)
-    bench.fill("second")
-    uploads = "; ".join(map(shlex.join, bench.curl_uploads("second")))
-    yield "beside an upload", "floor", beside(bench.broker, ["sh", "-ec", uploads])
-    yield "beside an upload", "ottla", bench.beside_upload()
-    if store == "emulator":
-        yield "metadata", "ottla", bench.metadata(segments)
+    store.set_latency(0)
+    bench.fill(SECOND_TOPIC)
+    yield "beside an upload", "floor", measure_beside_curl_upload(bench)
+    yield "beside an upload", "ottla", measure_beside_upload(bench)
+
+    if store.kind == "emulator":
+        write_segment_metadata(bench, segment_count)
+        yield "metadata", "ottla", measure_metadata_load(bench)
+
+
+def measure_upload(bench):
+    segments = bench.local_segments(TOPIC)
+    before_s = children_cpu_s()
+    subprocess.run(["openssl", "dgst", "-sha256", *segments], check=True, stdout=subprocess.DEVNULL)
+    for segment in segments:
+        subprocess.run(bench.store.upload_command(segment), check=True)
+    tools_cpu_s = children_cpu_s() - before_s
+
+    before_s = sum(bench.broker.cpu())
+    bench.ottla("config", "set", f"topic/{TOPIC}", *REMOTE_ONLY, "--yes")
+    bench.wait_until_remote()
+    broker_cpu_s = sum(bench.broker.cpu()) - before_s
+    return {"share": broker_cpu_s / tools_cpu_s}
+
+
+def measure_download_floor(store):
+    phases = []
+    for key, size_bytes in store.segment_sizes().items():
+        if size_bytes >= RANGE_BYTES:
+            options = {"store": store.address, "object": key, "object_bytes": size_bytes}
+            phases.append(drive("floor-download", dir=store.directory, **options)["floor-download"])
+
+    total_bytes = sum(phase["bytes"] for phase in phases)
+    seconds = sum(phase["seconds"] for phase in phases)
+    return {
+        "share": store.time_download() / seconds,
+        "mb_per_s": total_bytes / 1e6 / seconds,
+        "cpu": sum(map(cpu, phases)) * 1e9 / total_bytes,
+    }
+
+
+def measure_cold_read(bench, latency_s):
+    bench.restart()
+    bench.store.set_latency(latency_s)
+
+    curl_s = bench.store.time_download()
+    phase = drive("consume", bench.broker, topic=TOPIC, bytes=bench.topic_bytes)["consume"]
+    return {
+        "share": curl_s / phase["seconds"],
+        "mb_per_s": bench.topic_bytes / 1e6 / phase["seconds"],
+        "cpu": cpu(phase) * 1e9 / phase["bytes"],
+    }
+
+
+def measure_first_record(bench):
+    """Derives the number of round trips from the delay that a latency of the store causes."""
+    # The topic has about four segments, so this offset is within the second one.
+    offset = int(0.4 * bench.topic_bytes / RECORD_BYTES)
+
+    def time_read(latency_s):
+        bench.restart()
+        bench.store.set_latency(latency_s)
+        return timed(lambda: bench.ottla("consume", TOPIC, "-p", 0, "--from", offset, "-c", 1))
+
+    without_latency_s = time_read(0)
+    with_latency_s = time_read(LONG_LATENCY_S)
+    return {"round_trips": (with_latency_s - without_latency_s) / LONG_LATENCY_S}
+
+
+def measure_short_readers(bench):
+    bench.store.set_latency(LATENCY_S)
+    bench.restart()
+    options = bench.reader_options(consumers=10, size_bytes=5_000_000)
+    read_bytes = drive("consume", bench.broker, **options)["consume"]["bytes"]
+
+    # The read-ahead continues after the consumers have stopped.
+    time.sleep(1)
+    metrics = urlopen(f"http://127.0.0.1:{bench.metrics_port}/metrics").read().decode()
+    fetched = re.search(r"^\w+remotefetchbytes_total\S* (\S+)$", metrics, re.MULTILINE)
+    return {"share": float(fetched[1]) / read_bytes}
+
+
+def measure_many_readers(bench):
+    bench.store.set_latency(LATENCY_S)
+    bench.restart()
+    # Together, the consumers read three times the size of the topic.
+    options = bench.reader_options(READERS, size_bytes=3 * bench.topic_bytes // READERS)
+    readers = driver_command("consume", bench.broker, **options)
+
+    before_bytes = bench.anonymous_bytes()
+    peak_bytes = before_bytes
+    with ThreadPoolExecutor(1) as pool:
+        latencies = pool.submit(beside, bench.broker, readers)
+        while not latencies.done():
+            peak_bytes = max(peak_bytes, bench.anonymous_bytes())
+            time.sleep(0.1)
+    return {**latencies.result(), "mib": (peak_bytes - before_bytes) / (1 << 20)}
+
+
+def measure_beside_curl_upload(bench):
+    uploads = [bench.store.upload_command(file) for file in bench.local_segments(SECOND_TOPIC)]
+    script = "; ".join(map(shlex.join, uploads))
+    return beside(bench.broker, ["sh", "-ec", script])
+
+
+def measure_beside_upload(bench):
+    start = bench.ottla_command("config", "set", f"topic/{SECOND_TOPIC}", *REMOTE_ONLY, "--yes")
+
+    # The upload has ended when the broker deletes the last local segment.
+    last_segment = shlex.quote(str(bench.local_segments(SECOND_TOPIC)[-1]))
+    wait_for_end = ["sh", "-c", f"while [ -e {last_segment} ]; do sleep 0.1; done"]
+    return beside(bench.broker, start, wait_for_end)
+
+
+def write_segment_metadata(bench, segment_count):
+    """Writes the records of this many copied segments. The segments themselves do not exist."""
+    # Imported late: the package only exists after run_with_librdkafka().
+    from confluent_kafka import Producer
+
+    bench.store.set_latency(0)
+    bench.ottla("config", "set", f"topic/{METADATA_TOPIC}", "flush.messages=1000000000", "--yes")
+
+    producer = Producer({"bootstrap.servers": bench.broker.bootstrap, "log_level": 0})
+    for number in range(segment_count):
+        producer.produce(METADATA_TOPIC, copy_started_record(number))
+        producer.produce(METADATA_TOPIC, copy_finished_record(number))
+        # The queue of the producer is limited.
+        if number % 20_000 == 0:
+            producer.flush()
+    producer.flush()
+
+
+def measure_metadata_load(bench):
+    bench.broker.stop()
+    start_s = time.monotonic()
+    bench.broker.start()
+    bench.wait_until_remote()
+    seconds = time.monotonic() - start_s
+
+    if "invalid record" in bench.broker.log_text():
+        raise SystemExit("the broker has ignored the records of the benchmark")
+    return {"seconds": seconds, "mb": bench.anonymous_bytes() / 1e6}
+
+
+# The records of `__remote_log_metadata`, as src/node/tier/format/records.rs defines them. The
+# segments belong to the partitions of one topic in turn.
+SEGMENT_PARTITIONS = 1000
+SEGMENT_RECORDS = 100
+NO_TAGS = b"\0"
+NO_CUSTOM_METADATA = b"\0"
+
+
+def copy_started_record(number):
+    """Encodes a RemoteLogSegmentMetadataRecord."""
+    start_offset = number // SEGMENT_PARTITIONS * SEGMENT_RECORDS
+    end_offset = start_offset + SEGMENT_RECORDS - 1
+    fields = [
+        b"\1\0\0",  # frame version, record type, message version
+        segment_id(number),
+        struct.pack(">qq", start_offset, end_offset),
+        struct.pack(">iqq", 1, 0, 0),  # broker id, maximum timestamp, event timestamp
+        b"\2",  # a compact array with one leader epoch
+        struct.pack(">iq", 0, start_offset) + NO_TAGS,  # that epoch, and its start
+        struct.pack(">i", 1 << 20),  # size in bytes
+        NO_CUSTOM_METADATA,
+        b"\0",  # COPY_SEGMENT_STARTED
+        NO_TAGS,
+    ]
+    return b"".join(fields)
+
+
+def copy_finished_record(number):
+    """Encodes a RemoteLogSegmentMetadataUpdateRecord."""
+    fields = [
+        b"\1\1\0",  # frame version, record type, message version
+        segment_id(number),
+        struct.pack(">iq", 1, 0),  # broker id, event timestamp
+        NO_CUSTOM_METADATA,
+        b"\1",  # COPY_SEGMENT_FINISHED
+        NO_TAGS,
+    ]
+    return b"".join(fields)
+
+
+def segment_id(number):
+    topic_name = b"\2t"  # the compact string "t"
+    topic_id = (1).to_bytes(16, "big")
+    partition = struct.pack(">i", number % SEGMENT_PARTITIONS)
+    segment_uuid = number.to_bytes(16, "big")
+    return topic_name + topic_id + partition + NO_TAGS + segment_uuid + NO_TAGS
 
 
 def timed(work):
@@ -389,10 +449,11 @@ def timed(work):
 
 
 def children_cpu_s():
-    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
 
 
-def main():
+def parse_options():
     parser = argparse.ArgumentParser(
         prog="benches/run tiered",
         description=__doc__,
@@ -407,27 +468,38 @@ def main():
         metavar="FILE",
         help="write the comparison with the targets to this SVG file",
     )
-
     options = parser.parse_args()
-    rounds, megabytes, segments = (1, 100, 10_000) if options.smoke else (3, 1000, 1_000_000)
+
+    options.rounds = options.rounds or (1 if options.smoke else 3)
+    options.store = options.store or STORES
+    options.megabytes = 100 if options.smoke else 1000
+    options.segments = 10_000 if options.smoke else 1_000_000
+    return options
+
+
+def table_row(title):
+    """Returns the row for a title such as "MinIO: upload"."""
+    _store, name = title.split(": ")
+    return rows.Row("tiered", title, title, ROWS[name], also=("mb_per_s", "p99_ms"))
+
+
+def main():
+    options = parse_options()
     run_with_librdkafka()
     build("ottla-bench-driver", with_kafka=False)
 
     # On SIGTERM, stop the broker and the store.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     figures = Figures()
-    for store in (options.store or STORES) * (options.rounds or rounds):
+    for store in options.store * options.rounds:
         with ExitStack() as stack:
             work_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
             stack.callback(shutil.rmtree, work_dir, ignore_errors=True)
-            bench = Bench(stack, work_dir, megabytes, store)
-            for name, kind, result in measure(bench, store, segments):
+            bench = Bench(stack, work_dir, options.megabytes, store)
+            for name, kind, result in measure(bench, options.segments):
                 figures.add(f"{store}: {name}", kind, **result)
 
-    measured = [
-        rows.Row("tiered", name, name, ROWS[name.split(": ")[1]], also=("mb_per_s", "p99_ms"))
-        for name in figures.rows
-    ]
+    measured = [table_row(title) for title in figures.rows]
     print(report.markdown(figures, measured))
     if options.plot:
         options.plot.write_text(plot.svg(figures, measured))

@@ -46,19 +46,19 @@ class Work:
 
 
 WORKS = [
-    Work("transactions of 1 producer, each", 1, 2000),
-    Work("transactions of 16 producers, each", 16, 500),
+    Work("transactions of 1 producer, each", producers=1, transactions=2000),
+    Work("transactions of 16 producers, each", producers=16, transactions=500),
     Work(
         "transactions of 1 producer over 8 partitions, each",
-        1,
-        400,
+        producers=1,
+        transactions=400,
         in_smoke=False,
         options={"batches": 8},
     ),
     Work(
         "transactions of 16 producers with 1,000 records, each",
-        16,
-        100,
+        producers=16,
+        transactions=100,
         in_smoke=False,
         options={"records": 1000},
     ),
@@ -79,12 +79,19 @@ READ = (rows.Figure("cpu_us", "µs of CPU", rows.at_most(1, "kafka"), smoke=rows
 ALSO = ("mb_per_s", "rss_mb")
 
 
+def scaled(transactions, share, at_least):
+    """Returns the number of transactions in a run that is shortened to the fraction `share`."""
+    return max(int(transactions * share), at_least)
+
+
 def run_broker(figures, kind, works, share, read_bytes, work_dir, tools):
+    """Measures all rows on a new broker of this kind."""
     broker = BenchBroker(kind, work_dir, tools, SETTINGS)
     broker.start()
     try:
-        # Excludes the warm-up of the JVM.
-        run_work(broker, "warm", Work("", 16, max(int(400 * share), 10)))
+        # An unmeasured run warms up the JVM.
+        warm_up = Work("warm-up", producers=16, transactions=scaled(400, share, at_least=10))
+        run_work(broker, "warm", warm_up)
 
         for number, work in enumerate(works):
             phases = run_work(broker, f"written-{number}", work, share)
@@ -100,7 +107,7 @@ def run_broker(figures, kind, works, share, read_bytes, work_dir, tools):
                 rss_mb=done["rss_mb"],
             )
 
-        read(figures, kind, broker, share, read_bytes)
+        measure_reads(figures, kind, broker, share, read_bytes)
     finally:
         broker.stop()
         shutil.rmtree(work_dir, ignore_errors=True)
@@ -108,7 +115,7 @@ def run_broker(figures, kind, works, share, read_bytes, work_dir, tools):
 
 def run_work(broker, topic, work, share=1.0):
     create_topic(broker, topic, PARTITIONS)
-    count = max(int(work.transactions * share), 20)
+    count = scaled(work.transactions, share, at_least=20)
     return drive(
         "transactions",
         broker,
@@ -120,18 +127,19 @@ def run_work(broker, topic, work, share=1.0):
     )
 
 
-def read(figures, kind, broker, share, read_bytes):
+def measure_reads(figures, kind, broker, share, read_bytes):
     create_topic(broker, READ_TOPIC, 1)
     drive(
         "transactions",
         broker,
         topic=READ_TOPIC,
         producers=4,
-        transactions=max(int(500 * share), 50),
+        transactions=scaled(500, share, at_least=50),
         records=100,
         aborted_percent=10,
     )
 
+    # Warm up both isolation levels.
     for options in READS.values():
         drive("consume", broker, topic=READ_TOPIC, bytes=read_bytes // 4, **options)
 

@@ -14,6 +14,8 @@ class CountedBroker(Broker):
 
     # Additional options of valgrind.
     OPTIONS = ()
+    # Callgrind writes each dump to a new file, numbered from 1.
+    _dumps = 0
 
     def _command(self):
         return [
@@ -29,14 +31,16 @@ class CountedBroker(Broker):
     def counts(self):
         return self.work_dir / "callgrind.out"
 
-    def instructions(self, parts):
-        """Returns the number of instructions since the last call, and the file with the profile.
+    def discard_instructions(self):
+        """Starts a new count."""
+        self.instructions()
 
-        Callgrind writes each dump to a new file, numbered from 1. `parts` is the number of this
-        dump, so the caller has to count its calls.
-        """
+    def instructions(self):
+        """Returns the number of instructions since the last call, and the file with the profile."""
         self._tell("dump")
-        path = self.work_dir / f"callgrind.out.{parts}"
+        self._dumps += 1
+
+        path = self.work_dir / f"callgrind.out.{self._dumps}"
         for line in path.read_text(errors="replace").splitlines():
             if line.startswith("totals:"):
                 return int(line.split()[1]), path

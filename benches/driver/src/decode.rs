@@ -21,6 +21,8 @@ use crate::produce::Workload;
 
 /// Larger than any decompressed batch in the benchmarks.
 const PLAIN_BYTES_MAX: usize = 64 << 20;
+/// The cleaner reads each batch twice: for the offset map, and for the copy.
+const CLEANER_PASSES: usize = 2;
 
 /// Decompresses the batches that `produce` would send, without reading the records.
 pub fn run(workload: Workload) -> Result<()> {
@@ -90,12 +92,19 @@ pub struct CleanOptions {
     after: PathBuf,
 }
 
-/// Decompresses each batch twice, for the offset map and for the copy, and compresses the batches
-/// that the compaction has changed. Calls the libraries directly, with one buffer and one context.
+/// A batch in a segment.
+struct Batch {
+    header: BatchHeader,
+    /// The compressed records.
+    body: Vec<u8>,
+}
+
+/// Decompresses each batch as often as the cleaner does, and compresses the batches that the
+/// compaction has changed. Calls the libraries directly, with one buffer and one context.
 pub fn clean(options: &CleanOptions) -> Result<()> {
     let old = sealed_batches(&options.before)?;
     let new = sealed_batches(&options.after)?;
-    let old_checksums: HashSet<_> = old.iter().map(|(header, _)| header.crc).collect();
+    let old_checksums: HashSet<_> = old.iter().map(|batch| batch.header.crc).collect();
 
     // Level 0 selects the default level of zstd.
     let mut encoder = Compressor::new(0)?;
@@ -103,21 +112,15 @@ pub fn clean(options: &CleanOptions) -> Result<()> {
     let mut buffer = vec![0; PLAIN_BYTES_MAX];
 
     let started_at = Instant::now();
-    // A batch with a new checksum was rewritten. Its records are only the input for the compression
-    // below, so decompressing them does not count as CPU time.
-    let mut changed = Vec::new();
-    for (header, body) in &new {
-        if !old_checksums.contains(&header.crc) {
-            let codec = header.codec()?;
-            let records = compression::decompress(codec, body, PLAIN_BYTES_MAX)?;
-            changed.push((codec, records));
-        }
-    }
+    // This only prepares the input for the compression below, so it does not count as CPU time.
+    let changed = rewritten_records(&new, &old_checksums)?;
 
     let cpu_before = Cpu::of_this_thread()?;
-    for (header, body) in old.iter().chain(&old) {
-        let size_bytes = decompress(header.codec()?, body, &mut decoder, &mut buffer)?;
-        black_box(size_bytes);
+    for _ in 0..CLEANER_PASSES {
+        for Batch { header, body } in &old {
+            let size_bytes = decompress(header.codec()?, body, &mut decoder, &mut buffer)?;
+            black_box(size_bytes);
+        }
     }
     for (codec, records) in &changed {
         let size_bytes = match codec {
@@ -131,8 +134,25 @@ pub fn clean(options: &CleanOptions) -> Result<()> {
     Work::of(1).print("floor-clean", started_at.elapsed(), cpu, None)
 }
 
-/// Returns header and body of the batches in all segments except the active one.
-fn sealed_batches(dir: &Path) -> Result<Vec<(BatchHeader, Vec<u8>)>> {
+/// Returns the codec and the decompressed records of each batch that the compaction has rewritten,
+/// which are those with a new checksum.
+fn rewritten_records(
+    batches: &[Batch],
+    old_checksums: &HashSet<u32>,
+) -> Result<Vec<(Codec, Vec<u8>)>> {
+    let mut rewritten = Vec::new();
+    for Batch { header, body } in batches {
+        if !old_checksums.contains(&header.crc) {
+            let codec = header.codec()?;
+            let records = compression::decompress(codec, body, PLAIN_BYTES_MAX)?;
+            rewritten.push((codec, records));
+        }
+    }
+    Ok(rewritten)
+}
+
+/// Returns the batches in all segments except the active one.
+fn sealed_batches(dir: &Path) -> Result<Vec<Batch>> {
     let mut paths = fs::read_dir(dir)?
         .map(|entry| Ok(entry?.path()))
         .collect::<Result<Vec<_>>>()?;
@@ -150,7 +170,8 @@ fn sealed_batches(dir: &Path) -> Result<Vec<(BatchHeader, Vec<u8>)>> {
             let batch = rest
                 .split_off(..header.size_bytes())
                 .context("a short batch")?;
-            batches.push((header, batch[HEADER_BYTES..].to_vec()));
+            let body = batch[HEADER_BYTES..].to_vec();
+            batches.push(Batch { header, body });
         }
     }
     Ok(batches)

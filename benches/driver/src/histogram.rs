@@ -84,6 +84,9 @@ fn bucket_of(ns: u64) -> usize {
 }
 
 /// Returns the highest latency of a bucket, in ns. It reverses the steps of `bucket_of`.
+///
+/// For example, bucket 256 has a shift of 1 and the leading bits 128. The next bucket starts at
+/// `129 << 1`, which is 258, so the result is 257.
 fn highest_of(bucket: usize) -> u64 {
     let shift = (bucket / BUCKETS_PER_DOUBLING).saturating_sub(1);
     let leading_bits = (bucket - shift * BUCKETS_PER_DOUBLING) as u128;
@@ -97,7 +100,7 @@ mod tests {
 
     #[test]
     fn latencies_are_in_the_right_buckets() {
-        let mut last = 0;
+        let mut previous_bucket = 0;
         let large = (17..64).map(|bits| (1 << bits) - 1);
         for ns in (0..100_000).chain(large).chain([u64::MAX]) {
             let bucket = bucket_of(ns);
@@ -107,8 +110,10 @@ mod tests {
                 "{ns} {highest}"
             );
 
-            assert!(bucket >= last && bucket <= last.max(1) * 2 + BUCKETS_PER_DOUBLING);
-            last = bucket;
+            // The buckets increase with the latencies, and without large gaps.
+            assert!(bucket >= previous_bucket);
+            assert!(bucket <= previous_bucket.max(1) * 2 + BUCKETS_PER_DOUBLING);
+            previous_bucket = bucket;
         }
     }
 

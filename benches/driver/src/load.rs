@@ -36,31 +36,23 @@ pub struct LoadOptions {
 pub async fn run(options: LoadOptions) -> Result<()> {
     let meter = options.launched.meter()?;
     let deadline = Instant::now() + TIMEOUT;
-    loop {
-        // Errors are expected at first: the broker refuses connections, and later may not know its
-        // `__consumer_offsets` partitions yet.
-        if await_offsets(&options).await.is_ok() {
-            return meter.end("load", Work::of(1));
-        }
 
+    // The broker refuses connections at first, so every failed attempt is repeated with a new
+    // connection. This includes an attempt that has found no offsets.
+    while await_offsets(&options).await.is_err() {
         if Instant::now() > deadline {
             bail!("the groups are not loaded after {TIMEOUT:?}");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+
+    meter.end("load", Work::of(1))
 }
 
 /// Connects, and repeats an OffsetFetch request for the first group until it has no error.
 async fn await_offsets(options: &LoadOptions) -> Result<()> {
     let mut connection = options.launched.broker.connect().await?;
-
-    let topic = OffsetFetchRequestTopics::default()
-        .with_name(TopicName(StrBytes::from_static_str(TOPIC)))
-        .with_partition_indexes((0..100).collect());
-    let group = OffsetFetchRequestGroup::default()
-        .with_group_id(GroupId(StrBytes::from_string(group_name(0))))
-        .with_topics(Some(vec![topic]));
-    let request = OffsetFetchRequest::default().with_groups(vec![group]);
+    let request = first_group_request();
 
     loop {
         let response = connection.call(OFFSET_FETCH_VERSION, &request).await?;
@@ -77,6 +69,20 @@ async fn await_offsets(options: &LoadOptions) -> Result<()> {
             return Ok(());
         }
 
+        // The coordinator is still loading, or does not know its partitions yet.
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Returns a request for all offsets that `fill-offsets` may have written for its first group.
+fn first_group_request() -> OffsetFetchRequest {
+    const PARTITIONS: i32 = 100;
+
+    let topic = OffsetFetchRequestTopics::default()
+        .with_name(TopicName(StrBytes::from_static_str(TOPIC)))
+        .with_partition_indexes((0..PARTITIONS).collect());
+    let group = OffsetFetchRequestGroup::default()
+        .with_group_id(GroupId(StrBytes::from_string(group_name(0))))
+        .with_topics(Some(vec![topic]));
+    OffsetFetchRequest::default().with_groups(vec![group])
 }

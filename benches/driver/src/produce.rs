@@ -1,7 +1,7 @@
 //! A producer with minimal cost: its only batch is prepared in advance and sent repeatedly.
 //!
-//! The baseline server is a minimal stand-in for a broker, which gets the same requests to show the
-//! lower bound of their cost.
+//! A `Workload` describes the requests. Other benchmarks use it too: for their background traffic,
+//! and to send the same requests to the baseline server of `floor`.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 
 use crate::consume::Reader;
 use crate::errors;
-use crate::fill::{FillCodec, send};
+use crate::fill::{self, FillCodec};
 use crate::frames::{self, PRODUCE_VERSION};
 use crate::histogram::Histogram;
 use crate::pipeline::{Pipeline, connect};
@@ -109,7 +109,7 @@ impl Workload {
     pub async fn prepare(&self, target: &Target) -> Result<()> {
         let mut connection = target.broker.connect().await?;
         topics::create(&mut connection, std::slice::from_ref(&target.topic), 1, &[]).await?;
-        send(&mut connection, &target.topic, self.batch()).await
+        fill::send(&mut connection, &target.topic, self.batch()).await
     }
 
     fn produce(&self, target: &Target) -> Result<Histogram> {
@@ -143,7 +143,10 @@ impl Workload {
 
     /// Converts the options, which count bytes and records, to numbers of requests.
     pub fn pipeline(&self) -> Result<Pipeline> {
-        if self.acks == 0 || self.in_flight == 0 || self.request_bytes() == 0 {
+        // The pipeline waits for a response to each request, which acks=0 does not send.
+        let has_responses = self.acks != 0;
+        let can_send = self.in_flight > 0 && self.request_bytes() > 0;
+        if !has_responses || !can_send {
             bail!("every request needs a record, room to be under way, and an answer");
         }
 
@@ -182,10 +185,9 @@ pub fn check(response: &[u8]) -> Result<()> {
 
 /// Fails unless every batch was accepted.
 pub fn ensure_accepted(response: &ProduceResponse) -> Result<()> {
-    let mut codes = error_codes(response).peekable();
-    codes.peek().context("an answer about nothing")?;
+    first_error_code(response).context("an answer about nothing")?;
 
-    match codes.find(|code| *code != errors::NONE) {
+    match error_codes(response).find(|code| *code != errors::NONE) {
         Some(error) => bail!("Produce: error {error}"),
         None => Ok(()),
     }

@@ -6,6 +6,7 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
 use std::thread;
 use std::time::Duration;
 
@@ -24,6 +25,10 @@ const REQUEST_BYTES: usize = 120;
 const RESPONSE_BYTES: usize = 60;
 /// Maximum number of connections returned by one poll.
 const EVENTS_MAX: usize = 1024;
+
+/// Handle of a client task. For each time that it receives, the task sends one request, and
+/// measures the latency from that time.
+type Client = mpsc::UnboundedSender<Instant>;
 
 #[derive(Args)]
 pub struct Options {
@@ -56,7 +61,20 @@ pub async fn run(options: Options) -> Result<()> {
     drop(latency_sender);
 
     let started_at = Instant::now();
-    let latencies = send_requests(&options, started_at, &clients, &mut latency_receiver).await?;
+    let mut latencies = Histogram::default();
+    match options.rate {
+        Some(rate) => send_at_rate(&clients, options.requests, rate, started_at).await?,
+        None => {
+            send_in_rounds(
+                &clients,
+                options.requests,
+                &mut latency_receiver,
+                &mut latencies,
+            )
+            .await?
+        }
+    }
+    gather(&mut latency_receiver, &mut latencies, options.requests).await?;
     let elapsed = started_at.elapsed();
 
     // Wait until the client tasks have ended, which closes their connections and ends the server.
@@ -68,38 +86,52 @@ pub async fn run(options: Options) -> Result<()> {
     Work::timed(latencies).print("floor-responses", elapsed, cpu, None)
 }
 
-/// Makes the clients send all requests in turn, and returns the latencies when all have responses.
-async fn send_requests(
-    options: &Options,
+/// Sends the requests at a fixed rate, without waiting for responses.
+async fn send_at_rate(
+    clients: &[Client],
+    requests: usize,
+    rate: f64,
     started_at: Instant,
-    clients: &[mpsc::UnboundedSender<Instant>],
-    latency_receiver: &mut mpsc::UnboundedReceiver<Result<Duration>>,
-) -> Result<Histogram> {
-    let mut latencies = Histogram::default();
+) -> Result<()> {
     let mut sent = 0;
-    while sent < options.requests {
-        // The number of requests that should have been sent by now.
-        let due_count = match options.rate {
-            Some(rate) => (started_at.elapsed().as_secs_f64() * rate) as usize,
-            None => sent + clients.len(),
-        };
-        let due_count = due_count.min(options.requests);
-        for number in sent..due_count {
-            let client = clients
-                .get(number % clients.len())
-                .context("no connections")?;
-            client.send(Instant::now())?;
-        }
+    while sent < requests {
+        let due_count = (started_at.elapsed().as_secs_f64() * rate) as usize;
+        let due_count = due_count.min(requests);
+        dispatch(clients, sent..due_count)?;
         sent = due_count;
 
-        match options.rate {
-            Some(_) => tokio::time::sleep(Duration::from_millis(1)).await,
-            None => gather(latency_receiver, &mut latencies, sent).await?,
-        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
     }
+    Ok(())
+}
 
-    gather(latency_receiver, &mut latencies, options.requests).await?;
-    Ok(latencies)
+/// Sends one request on every connection, and repeats this when all responses have arrived.
+async fn send_in_rounds(
+    clients: &[Client],
+    requests: usize,
+    latency_receiver: &mut mpsc::UnboundedReceiver<Result<Duration>>,
+    latencies: &mut Histogram,
+) -> Result<()> {
+    let mut sent = 0;
+    while sent < requests {
+        let round_end = (sent + clients.len()).min(requests);
+        dispatch(clients, sent..round_end)?;
+        sent = round_end;
+
+        gather(latency_receiver, latencies, sent).await?;
+    }
+    Ok(())
+}
+
+/// Makes the clients send the requests with these numbers, in turn.
+fn dispatch(clients: &[Client], numbers: Range<usize>) -> Result<()> {
+    for number in numbers {
+        let client = clients
+            .get(number % clients.len())
+            .context("no connections")?;
+        client.send(Instant::now())?;
+    }
+    Ok(())
 }
 
 /// Records latencies until there are `count` in total.

@@ -47,6 +47,13 @@ pub async fn run(options: SeekOptions) -> Result<()> {
         (0..options.count).map(move |_| oldest_ms + random.below(span_ms + 1).cast_signed())
     };
 
+    let response = measure_broker(target, timestamps())?;
+    let request_bytes = request_frame(&target.topic, newest_ms)?.len();
+    measure_floor(&target.topic, timestamps(), request_bytes, &response)
+}
+
+/// Measures the lookups on the broker, and returns its last response.
+fn measure_broker(target: &Target, timestamps: impl Iterator<Item = i64>) -> Result<Vec<u8>> {
     let meter = target.broker.meter()?;
     let mut last_response = Vec::new();
     let keep_and_check = |timestamp_ms, response: &[u8]| {
@@ -56,15 +63,24 @@ pub async fn run(options: SeekOptions) -> Result<()> {
     let latencies = look_up(
         &target.broker.bootstrap,
         &target.topic,
-        timestamps(),
+        timestamps,
         keep_and_check,
     )?;
     meter.end("seek", Work::timed(latencies))?;
 
-    let request_bytes = request_frame(&target.topic, newest_ms)?.len();
+    Ok(last_response)
+}
+
+/// Measures the lookups on the baseline server, which answers each with `response`.
+fn measure_floor(
+    topic: &str,
+    timestamps: impl Iterator<Item = i64> + Send,
+    request_bytes: usize,
+    response: &[u8],
+) -> Result<()> {
     let started_at = Instant::now();
-    let (cpu, latencies) = floor::with_responder(request_bytes, &last_response, |address| {
-        look_up(address, &target.topic, timestamps(), |_, _| Ok(()))
+    let (cpu, latencies) = floor::with_responder(request_bytes, response, |address| {
+        look_up(address, topic, timestamps, |_, _| Ok(()))
     })?;
     Work::timed(latencies).print("floor-seek", started_at.elapsed(), cpu, None)
 }

@@ -1,5 +1,9 @@
 // A Kafka-compatible broker or cluster for tests, with fault injection. index.d.ts documents the
 // interface.
+//
+// The cluster runs in the child process `ottla test-cluster`. When it is ready, the child prints
+// one line of JSON with its addresses. It then accepts commands over HTTP at its control URL, and
+// exits when its standard input is closed.
 "use strict";
 
 const { spawn } = require("node:child_process");
@@ -17,22 +21,31 @@ function startCluster({ nodes = 1, settings = {} } = {}) {
   const exited = new Promise((resolve) =>
     child.once("exit", (code, signal) => resolve(code ?? signal)),
   );
+
+  // The first of three events decides the result: a failed spawn, an early exit, or the line.
   return new Promise((resolve, reject) => {
     child.once("error", reject);
-    exited.then((code) =>
-      reject(
-        new Error(`ottla test-cluster exited with code ${code}; the reason is on standard error`),
-      ),
-    );
-    let line = "";
-    child.stdout.setEncoding("utf8").on("data", (chunk) => {
-      line += chunk;
-      if (!line.endsWith("\n")) return;
+    exited.then((code) => reject(earlyExitError(code)));
+
+    onCompleteLine(child.stdout, (line) => {
       // A cluster that is never closed must not keep this process alive. It ends when the process
       // closes the pipe.
       for (const handle of [child, child.stdin, child.stdout]) handle.unref();
       resolve(new Cluster(child, exited, JSON.parse(line)));
     });
+  });
+}
+
+function earlyExitError(code) {
+  return new Error(`ottla test-cluster exited with code ${code}; the reason is on standard error`);
+}
+
+/** Calls `callback` with the text of a stream, which may arrive in chunks, once it ends a line. */
+function onCompleteLine(stream, callback) {
+  let text = "";
+  stream.setEncoding("utf8").on("data", (chunk) => {
+    text += chunk;
+    if (text.endsWith("\n")) callback(text);
   });
 }
 
@@ -82,16 +95,19 @@ class Cluster {
   }
 
   async close() {
+    // The child must keep this process alive again, or the process could end during the wait.
     this.#child.ref();
     this.#child.stdin.destroy();
     await this.#exited;
   }
 
+  /** Sends a command to the control URL, and returns the body of the response. */
   async #send(command, fields = {}) {
     const response = await new Promise((resolve, reject) => {
       const request = http.request(this.controlUrl, { method: "POST", agent: false }, resolve);
       request.on("error", reject).end(JSON.stringify({ command, ...fields }));
     });
+
     const body = await json(response);
     if (body.error) throw new Error(body.error);
     return body;

@@ -11,7 +11,7 @@
 use std::fs::{self, File};
 use std::hint::black_box;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -19,10 +19,10 @@ use std::thread;
 use anyhow::{Context, Result};
 use clap::Args;
 
-use super::{
-    Appender, ProduceOptions, Scratch, ServerConfig, TOPIC, accept, fetch_frame, joined, metered,
-    send_all, warm_up_memory,
-};
+use super::appender::Appender;
+use super::scratch::{Scratch, warm_up_memory};
+use super::server::{ServerConfig, accept, send_all, serve_metered};
+use super::{ProduceOptions, TOPIC, fetch_frame, ignore_response, thread_result};
 use crate::follower_catch_up;
 use crate::pipeline::{Responses, connect};
 use crate::process::{Cpu, Meter, Processes, Work};
@@ -58,13 +58,6 @@ pub struct CatchUpOptions {
     missing_bytes: u64,
 }
 
-/// The running processes. They are killed when this is dropped.
-struct Replicas {
-    processes: Vec<Child>,
-    /// Address of the process that was started last, which is the leader.
-    leader: String,
-}
-
 /// Measures the lower bound for a producer whose records are written by three replicas.
 pub fn produce(options: ProduceOptions) -> Result<()> {
     let pipeline = options.workload.pipeline()?;
@@ -76,46 +69,49 @@ pub fn produce(options: ProduceOptions) -> Result<()> {
     let stream = connect(&replicas.leader)?;
 
     let meter = replicas.meter()?;
-    let latencies = pipeline.run(&stream, &mut frame, &pipeline.schedule_from_now(), |_| {
-        Ok(())
-    })?;
+    let schedule = pipeline.schedule_from_now();
+    let latencies = pipeline.run(&stream, &mut frame, &schedule, ignore_response)?;
     meter.end("floor-replicated", options.workload.work(latencies))
 }
 
 /// Copies a file over a connection, as a follower does that was away, while the replicas serve
 /// unrelated traffic.
 pub fn catch_up(options: CatchUpOptions) -> Result<()> {
+    // Prepare the transfer.
     let dir = &options.config.dir;
     let request = fetch_frame(i32::try_from(FETCH_MAX_BYTES)?)?;
     // Both the source and its copy are in the page cache.
     warm_up_memory(dir, 2 * options.missing_bytes)?;
     let source = Scratch::filled(dir, options.missing_bytes)?;
     let copy = Scratch::new(dir, 1)?;
-    let (listener, address) = options.config.listen(0)?;
+    let (listener, address) = options.config.listen()?;
 
+    // Prepare the unrelated traffic.
     let pipeline = options.workload.pipeline()?;
     let mut frame = options.workload.frame(TOPIC)?;
     let replicas = Replicas::start(&options.config, frame.len())?;
     let stream = connect(&replicas.leader)?;
 
     let meter = replicas.meter()?;
-    let serve = |stream| send_all(stream, &source.file, request.len(), FETCH_MAX_BYTES);
     let transfer = || {
-        thread::scope(|scope| {
-            let sender = scope.spawn(|| metered(&listener, serve));
-            let receiver_cpu = receive(&address, &request, options.missing_bytes, &copy.file)?;
-            let sender_cpu = joined(sender.join())?;
-            Ok(receiver_cpu.plus(sender_cpu))
-        })
+        copy_file(
+            &listener,
+            &address,
+            &request,
+            &source.file,
+            &copy.file,
+            options.missing_bytes,
+        )
     };
     let measured = follower_catch_up::produce_during_transfer(
         &pipeline,
         &stream,
         &mut frame,
-        |_| Ok(()),
+        ignore_response,
         transfer,
     )?;
 
+    // The transfer runs in this process, so the meter of the replicas does not include it.
     let transfer_cpu = measured.output;
     let cpu = transfer_cpu.plus(meter.cpu()?);
     let work = Work {
@@ -123,6 +119,26 @@ pub fn catch_up(options: CatchUpOptions) -> Result<()> {
         ..Work::timed(measured.latencies)
     };
     work.print("floor-follower-catch-up", measured.elapsed, cpu, None)
+}
+
+/// Copies `bytes` bytes from `source` to `copy` over a connection to `listener`, which has this
+/// `address`. Returns the CPU time of both ends.
+fn copy_file(
+    listener: &TcpListener,
+    address: &str,
+    request: &[u8],
+    source: &File,
+    copy: &File,
+    bytes: u64,
+) -> Result<Cpu> {
+    let serve = |stream| send_all(stream, source, request.len(), FETCH_MAX_BYTES);
+
+    thread::scope(|scope| {
+        let sender = scope.spawn(|| serve_metered(listener, serve));
+        let receiver_cpu = receive(address, request, bytes, copy)?;
+        let sender_cpu = thread_result(sender.join())?;
+        Ok(receiver_cpu.plus(sender_cpu))
+    })
 }
 
 /// Fetches `bytes` bytes and appends them to a file. Returns the CPU time of this thread.
@@ -155,7 +171,7 @@ pub fn replica(options: ReplicaOptions) -> Result<()> {
     // The process that started this one may kill it, so the file must not have a name.
     fs::remove_file(&log.path)?;
 
-    let (listener, address) = options.config.listen(0)?;
+    let (listener, address) = options.config.listen()?;
     println!("{address}");
 
     // With TLS, each record is decrypted once, and encrypted again for each follower.
@@ -174,21 +190,30 @@ fn append_replicated(
     mut appender: Appender<'_>,
 ) -> Result<()> {
     let frame_bytes = appender.frame_bytes;
-    let mut responses = Vec::new();
+    let mut follower_acks = Vec::new();
 
     while let Some(frames) = appender.receive(&mut producer)? {
         for follower in &mut followers {
             follower.write_all(frames)?;
         }
 
-        responses.resize(frames.len() / frame_bytes * RESPONSE_BYTES, 0);
+        // Wait until each follower has acknowledged every request. The contents are not used.
+        let request_count = frames.len() / frame_bytes;
+        follower_acks.resize(request_count * RESPONSE_BYTES, 0);
         for follower in &mut followers {
-            follower.read_exact(&mut responses)?;
+            follower.read_exact(&mut follower_acks)?;
         }
 
         appender.respond(&mut producer)?;
     }
     Ok(())
+}
+
+/// The running processes. They are killed when this is dropped.
+struct Replicas {
+    processes: Vec<Child>,
+    /// Address of the process that was started last, which is the leader.
+    leader: String,
 }
 
 impl Replicas {
@@ -257,9 +282,10 @@ impl Drop for Replicas {
 
 #[cfg(test)]
 mod tests {
-    use std::net::{Shutdown, TcpListener};
+    use std::net::Shutdown;
 
     use super::*;
+    use crate::floor::appender::FRAME_HEAD_BYTES;
 
     #[test]
     fn leader_responds_after_all_replicas_have_appended_the_request() {
@@ -290,7 +316,7 @@ mod tests {
             }
 
             for log in &logs {
-                let body = (FRAME.len() - super::super::FRAME_HEAD_BYTES) as u64;
+                let body = (FRAME.len() - FRAME_HEAD_BYTES) as u64;
                 assert_eq!(log.file.metadata().unwrap().len(), 3 * body);
             }
             producer.shutdown(Shutdown::Both).unwrap();

@@ -17,25 +17,36 @@ async function start(t, options) {
     logLevel: logLevel.NOTHING,
     retry: { initialRetryTime: 20, retries: 12 },
   });
-  const [producer, admin] = [kafka.producer(), kafka.admin()];
+  const producer = kafka.producer();
+  const admin = kafka.admin();
+
   t.after(async () => {
     await Promise.all([producer.disconnect(), admin.disconnect()]);
     await cluster.close();
   });
   await producer.connect();
-  const send = async (value) =>
-    Number((await producer.send({ topic, messages: [{ value }] }))[0].baseOffset);
+
+  /** Produces one record, and returns its offset. */
+  async function send(value) {
+    const [result] = await producer.send({ topic, messages: [{ value }] });
+    return Number(result.baseOffset);
+  }
   return { cluster, admin, send };
 }
 
 test("the producer retries temporary errors and reports others", async (t) => {
   const { cluster, send } = await start(t);
+
+  // The producer retries until a request succeeds, which uses up both faults.
   await cluster.inject("Produce", { error: "NOT_ENOUGH_REPLICAS", times: 2 });
   await cluster.inject("Produce", { delayMs: 20 });
   assert.equal(await send("first"), 0);
   assert.equal(await cluster.pendingFaults(), 0);
+
+  // This error is not retriable, so it reaches the application.
   await cluster.inject("Produce", { error: "TOPIC_AUTHORIZATION_FAILED", always: true });
   await assert.rejects(send("second"), { type: "TOPIC_AUTHORIZATION_FAILED" });
+
   await cluster.clearFaults();
   assert.equal(await send("third"), 1);
 });
@@ -43,9 +54,12 @@ test("the producer retries temporary errors and reports others", async (t) => {
 test("the producer follows the leader", async (t) => {
   const { cluster, admin, send } = await start(t, { nodes: 3 });
   await send("first");
-  const { leader } = (await admin.fetchTopicMetadata({ topics: [topic] })).topics[0].partitions[0];
+
+  const metadata = await admin.fetchTopicMetadata({ topics: [topic] });
+  const { leader } = metadata.topics[0].partitions[0];
   await cluster.kill(leader);
   assert.equal(await send("second"), 1);
+
   await cluster.restart(leader);
   assert.equal((await admin.describeCluster()).brokers.length, 3);
 });
@@ -53,16 +67,22 @@ test("the producer follows the leader", async (t) => {
 test("old records are deleted", async (t) => {
   const { cluster, admin, send } = await start(t, { settings: { "log.retention.hours": 1 } });
   await send("first");
+
+  const twoHoursMs = 2 * 60 * 60 * 1000;
   await cluster.pause();
-  await cluster.advanceClock(2 * 60 * 60 * 1000);
+  await cluster.advanceClock(twoHoursMs);
   await cluster.resume();
-  assert.equal((await admin.fetchTopicOffsets(topic))[0].low, "1");
+
+  const [{ low: logStartOffset }] = await admin.fetchTopicOffsets(topic);
+  assert.equal(logStartOffset, "1");
 });
 
 test("errors are reported, and closing removes the data", async () => {
   const cluster = await startCluster();
   await assert.rejects(cluster.kill(2), /there is no broker 2/);
+
   await cluster.close();
   assert.ok(!fs.existsSync(cluster.dataDir));
+
   await assert.rejects(startCluster({ nodes: 0 }), /exited with code 1/);
 });
