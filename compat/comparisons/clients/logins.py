@@ -4,17 +4,17 @@ from compat.lib import toolchains
 from compat.lib.harness import expect_eq
 from compat.lib.ports import free_ports
 
-MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
+SCRAM_MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
+MECHANISMS = ("PLAIN", *SCRAM_MECHANISMS)
 MODULES = "org.apache.kafka.common.security"
-PLAIN_MODULE, SCRAM_MODULE = (
-    f"{MODULES}.plain.PlainLoginModule",
-    f"{MODULES}.scram.ScramLoginModule",
-)
+PLAIN_MODULE = f"{MODULES}.plain.PlainLoginModule"
+SCRAM_MODULE = f"{MODULES}.scram.ScramLoginModule"
 REFUSED = "org.apache.kafka.common.errors.SaslAuthenticationException: "
-BY_FORMAT = "SCRAM-SHA-256=[name=carol,password=by format]"
+# A user that is created when the log directory is formatted.
+INITIAL_USER = "SCRAM-SHA-256=[name=carol,password=by format]"
 
 
-class Safe:
+class SaslBroker:
     """A broker with two listeners: one without authentication for the administrator, and one with
     SASL.
     """
@@ -23,20 +23,26 @@ class Safe:
         self.ctx = ctx
         (self.port,) = free_ports(1)
         self.broker = ctx.new_broker(start=False)
-        self.broker.format_options = ["--standalone", "--add-scram", BY_FORMAT]
-        own = "listener.name.sasl_plaintext"
+        self.broker.format_options = ["--standalone", "--add-scram", INITIAL_USER]
+
+        listeners = [
+            f"PLAINTEXT://{self.broker.bootstrap}",
+            f"SASL_PLAINTEXT://{self.bootstrap}",
+            f"CONTROLLER://{self.broker.controller}",
+        ]
+        prefix = "listener.name.sasl_plaintext"
         self.broker.start(
             {
-                "listeners": f"PLAINTEXT://{self.broker.bootstrap},SASL_PLAINTEXT://{self.bootstrap},CONTROLLER://{self.broker.controller}",
+                "listeners": ",".join(listeners),
                 "listener.security.protocol.map": (
                     "PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"
                 ),
                 "sasl.enabled.mechanisms": ",".join(MECHANISMS),
-                f"{own}.plain.sasl.jaas.config": (
+                f"{prefix}.plain.sasl.jaas.config": (
                     f'{PLAIN_MODULE} required user_alice="open sesame" user_bob="b";'
                 ),
-                f"{own}.scram-sha-256.sasl.jaas.config": f"{SCRAM_MODULE} required;",
-                f"{own}.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
+                f"{prefix}.scram-sha-256.sasl.jaas.config": f"{SCRAM_MODULE} required;",
+                f"{prefix}.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
                 **{key.replace("_", "."): value for key, value in settings.items()},
             }
         )
@@ -46,12 +52,13 @@ class Safe:
         return f"127.0.0.1:{self.port}"
 
     def configs(self, *args, rc=0):
+        """Runs kafka-configs for users, as the administrator."""
         return self.ctx.tool(
             "kafka-configs", *args, "--entity-type", "users", broker=self.broker, rc=rc
         )
 
     def add_user(self, name, password):
-        for mechanism in MECHANISMS[1:]:
+        for mechanism in SCRAM_MECHANISMS:
             self.configs(
                 "--alter",
                 "--entity-name",
@@ -71,14 +78,17 @@ class Safe:
         return path
 
     def tool(self, name, config, *args, **options):
+        """Runs a tool on the SASL listener, with a configuration from `client`."""
         return self.ctx.tool(
             name, "--bootstrap-server", self.bootstrap, "--command-config", config, *args, **options
         )
 
     def round_trip(self, mechanism, user, password):
         """Creates a topic, writes and reads records, all as this user."""
-        config, topic = self.client(mechanism, user, password), self.ctx.unique("safe")
+        config = self.client(mechanism, user, password)
+        topic = self.ctx.unique("safe")
         self.tool("kafka-topics", config, "--create", "--topic", topic)
+
         lines = [f"{mechanism} {n}" for n in range(20)]
         self.tool(
             "kafka-console-producer",
@@ -87,6 +97,7 @@ class Safe:
             topic,
             input="".join(f"{line}\n" for line in lines),
         )
+
         read = self.tool(
             "kafka-console-consumer",
             config,
@@ -102,6 +113,7 @@ class Safe:
         return config
 
     def confluent(self, topic, mechanism, user, password, count=20, seconds=0):
+        """Writes and reads records with librdkafka. Returns the verdict of confluent_sasl.py."""
         program = toolchains.python("confluent_sasl.py")
         return self.ctx.sh(
             *program, self.bootstrap, topic, mechanism, user, password, count, seconds, timeout=120

@@ -7,7 +7,13 @@ formatting, rejected and expiring logins.
 
 import pytest
 
-from compat.comparisons.clients.logins import MECHANISMS, PLAIN_MODULE, REFUSED, SCRAM_MODULE, Safe
+from compat.comparisons.clients.logins import (
+    MECHANISMS,
+    PLAIN_MODULE,
+    REFUSED,
+    SCRAM_MODULE,
+    SaslBroker,
+)
 from compat.lib.harness import eventually, expect, expect_in
 from compat.lib.jvm import own_tools
 
@@ -16,7 +22,7 @@ from compat.lib.jvm import own_tools
 @pytest.mark.timeout(900)
 def test_java(ctx):
     """Java's tools create topics, write and read with every mechanism."""
-    safe = Safe(ctx)
+    safe = SaslBroker(ctx)
     safe.add_user("alice", "open sesame")
     for mechanism in MECHANISMS:
         safe.round_trip(mechanism, "alice", "open sesame")
@@ -42,7 +48,7 @@ def test_java(ctx):
 @pytest.mark.timeout(1800)
 def test_librdkafka(ctx):
     """librdkafka writes and reads with every mechanism."""
-    safe = Safe(ctx)
+    safe = SaslBroker(ctx)
     safe.add_user("alice", "open sesame")
     for mechanism in MECHANISMS:
         topic = ctx.topic("rd", broker=safe.broker)
@@ -53,7 +59,7 @@ def test_librdkafka(ctx):
 @pytest.mark.timeout(900)
 def test_refusals(ctx):
     """A wrong password and an unknown user get the same error."""
-    safe = Safe(ctx)
+    safe = SaslBroker(ctx)
     safe.add_user("alice", "open sesame")
     for mechanism in MECHANISMS:
         by_scram = (
@@ -75,7 +81,7 @@ def test_refusals(ctx):
 @pytest.mark.timeout(900)
 def test_credentials(ctx):
     """kafka-configs sets, describes and removes SCRAM credentials."""
-    safe = Safe(ctx)
+    safe = SaslBroker(ctx)
     describe = lambda *args: safe.configs("--describe", *args).lines
     done = safe.configs(
         "--alter",
@@ -119,7 +125,7 @@ def test_credentials(ctx):
 @pytest.mark.timeout(1800)
 def test_renewal(ctx):
     """Clients renew an expiring login and continue."""
-    safe = Safe(ctx, connections_max_reauth_ms=2000)
+    safe = SaslBroker(ctx, connections_max_reauth_ms=2000)
     safe.add_user("alice", "open sesame")
     for mechanism in MECHANISMS:
         topic = ctx.topic("renewed", broker=safe.broker)
@@ -145,7 +151,7 @@ def test_renewal(ctx):
 @pytest.mark.timeout(900)
 def test_login_file(ctx):
     """Login modules are read from the file in java.security.auth.login.config."""
-    safe = Safe(ctx)
+    safe = SaslBroker(ctx)
     path = ctx.work_dir / "jaas.conf"
     path.write_text(
         f'KafkaServer {{\n  {SCRAM_MODULE} required;\n  {PLAIN_MODULE} required user_erin="by'
@@ -166,7 +172,7 @@ def test_login_file(ctx):
 @pytest.mark.timeout(900)
 def test_mechanisms(ctx):
     """Mechanisms set with kafka-configs take effect at the next start."""
-    safe = Safe(ctx, metadata_log_max_snapshot_interval_ms=1000)
+    safe = SaslBroker(ctx, metadata_log_max_snapshot_interval_ms=1000)
     snapshots = lambda: {
         path.name for path in (safe.broker.data_dir / "__cluster_metadata-0").glob("*.checkpoint")
     }
@@ -201,7 +207,7 @@ def test_mechanisms(ctx):
 @pytest.mark.timeout(1800)
 def test_swap(ctx):
     """Users survive a switch between the brokers, in both directions."""
-    safe = Safe(ctx)
+    safe = SaslBroker(ctx)
     safe.add_user("alice", "open sesame")
     for kind in ("kafka", ctx.suite.kind):
         safe.broker.stop()

@@ -5,7 +5,7 @@
 
 import pytest
 
-from compat.comparisons.clients.logins import PLAIN_MODULE, REFUSED, Safe
+from compat.comparisons.clients.logins import PLAIN_MODULE, REFUSED, SaslBroker
 from compat.lib.harness import eventually, expect_eq, expect_in
 from compat.lib.jvm import own_tools
 
@@ -14,7 +14,7 @@ from compat.lib.jvm import own_tools
 CONTROLLER_LOGIN = f'{PLAIN_MODULE} required username="node" password="n" user_node="n";'
 
 
-class WithTokens(Safe):
+class WithTokens(SaslBroker):
     def __init__(self, ctx):
         super().__init__(
             ctx,

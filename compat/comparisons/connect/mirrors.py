@@ -1,5 +1,6 @@
 """Runs MirrorMaker 2 of Apache Kafka 4.3 in dedicated mode, and compares two clusters."""
 
+import itertools
 import re
 
 from compat.lib.harness import eventually, expect, expect_eq
@@ -15,19 +16,17 @@ EVERY_SECOND = (
     "sync.group.offsets",
     "emit.heartbeats",
 )
+INTERNAL_TOPICS = (
+    "offset-syncs.topic",
+    "heartbeats.topic",
+    "checkpoints.topic",
+    "config.storage",
+    "offset.storage",
+    "status.storage",
+)
 MIRROR_MAKER = {
-    **{f"{what}.interval.seconds": 1 for what in EVERY_SECOND},
-    **{
-        f"{what}.replication.factor": 1
-        for what in (
-            "offset-syncs.topic",
-            "heartbeats.topic",
-            "checkpoints.topic",
-            "config.storage",
-            "offset.storage",
-            "status.storage",
-        )
-    },
+    **{f"{task}.interval.seconds": 1 for task in EVERY_SECOND},
+    **{f"{topic}.replication.factor": 1 for topic in INTERNAL_TOPICS},
     "replication.factor": 1,
     "offset.storage.partitions": 5,
     "status.storage.partitions": 2,
@@ -48,30 +47,29 @@ WORKER = {
 
 
 class MirrorMaker:
-    """A MirrorMaker process. `flows` contains pairs of cluster aliases: source and target."""
+    """A MirrorMaker process.
+
+    `clusters` has a broker for each cluster alias. `flows` contains the pairs of a source and a
+    target alias between which it copies.
+    """
 
     def __init__(self, ctx, clusters, flows, name="mm2", **settings):
-        enabled = {
-            f"{source}->{target}.{what}": str((source, target) in flows).lower()
-            for source in clusters
-            for target in clusters
-            if source != target
-            for what in ("enabled", "emit.heartbeats.enabled")
-        }
-        of_clusters = {
-            f"{alias}.{key}": value
-            for alias, broker in clusters.items()
-            for key, value in {"bootstrap.servers": broker.bootstrap, **WORKER}.items()
-        }
-        self.ctx, self.path = ctx, ctx.work_dir / f"{name}.properties"
-        all_settings = {
-            "clusters": ",".join(clusters),
-            **of_clusters,
-            **enabled,
-            **MIRROR_MAKER,
-            **settings,
-        }
-        self.path.write_text("".join(f"{key}={value}\n" for key, value in all_settings.items()))
+        self.ctx = ctx
+        self.path = ctx.work_dir / f"{name}.properties"
+
+        properties = {"clusters": ",".join(clusters)}
+        for alias, broker in clusters.items():
+            properties[f"{alias}.bootstrap.servers"] = broker.bootstrap
+            for key, value in WORKER.items():
+                properties[f"{alias}.{key}"] = value
+
+        for source, target in itertools.permutations(clusters, 2):
+            enabled = "true" if (source, target) in flows else "false"
+            properties[f"{source}->{target}.enabled"] = enabled
+            properties[f"{source}->{target}.emit.heartbeats.enabled"] = enabled
+
+        properties |= MIRROR_MAKER | settings
+        self.path.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
         self.start()
 
     def start(self):
@@ -90,23 +88,22 @@ class MirrorMaker:
 
 def send(ctx, broker, topic, numbers, *args):
     """Writes records with a header, a key and a value. Every tenth record is a tombstone."""
-    rows = (
-        f"n:{n},origin:{topic}\tkey"
-        f" {n % 17}\t{'NULL' if n % 10 == 9 else f'value {n} ' + 'x' * (n % 97)}"
-        for n in numbers
-    )
-    ctx.produce(
-        topic,
-        rows,
-        "--reader-property",
-        "parse.headers=true",
-        "--reader-property",
-        "parse.key=true",
-        "--reader-property",
-        "null.marker=NULL",
-        *args,
-        broker=broker,
-    )
+    lines = (producer_line(topic, number) for number in numbers)
+    options = []
+    for setting in "parse.headers=true", "parse.key=true", "null.marker=NULL":
+        options += ["--reader-property", setting]
+    ctx.produce(topic, lines, *options, *args, broker=broker)
+
+
+def producer_line(topic, number):
+    """Returns a record in the input format of the console producer. Keys repeat, and the sizes of
+    the values vary.
+    """
+    headers = f"n:{number},origin:{topic}"
+    key = f"key {number % 17}"
+    padding = "x" * (number % 97)
+    value = "NULL" if number % 10 == 9 else f"value {number} {padding}"
+    return f"{headers}\t{key}\t{value}"
 
 
 def end_offsets(ctx, broker, topic):
@@ -118,20 +115,21 @@ def end_offsets(ctx, broker, topic):
     }
 
 
-def printed(*parts):
-    return [arg for what in parts for arg in ("--formatter-property", f"print.{what}=true")] + [
-        "--formatter-property",
-        "null.literal=NULL",
-    ]
+def print_options(*parts):
+    """Returns the options with which the console consumer prints these parts of each record."""
+    options = []
+    for part in parts:
+        options += ["--formatter-property", f"print.{part}=true"]
+    return [*options, "--formatter-property", "null.literal=NULL"]
 
 
 def committed_records(ctx, broker, topic, count):
     """Waits for `count` committed records, and returns them sorted and without offsets, which
     transaction markers shift.
     """
-    parts = printed("partition", "timestamp", "headers", "key", "value")
+    options = print_options("partition", "timestamp", "headers", "key", "value")
 
-    def there():
+    def read_all():
         lines = ctx.tool(
             "kafka-console-consumer",
             "--topic",
@@ -141,40 +139,40 @@ def committed_records(ctx, broker, topic, count):
             "read_committed",
             "--timeout-ms",
             3000,
-            *parts,
+            *options,
             broker=broker,
             rc=None,
         ).out.splitlines()
         expect(len(lines) >= count, f"{len(lines)} committed records of {count}")
         return sorted(lines)
 
-    return eventually(there, f"{count} committed records in {topic}", timeout_s=60)
+    return eventually(read_all, f"{count} committed records in {topic}", timeout_s=60)
 
 
 def records(ctx, broker, topic):
     """Returns all records with partition, offset, timestamp, headers, key and value."""
     count = sum(end_offsets(ctx, broker, topic).values())
-    lines = ctx.consume(
-        topic,
-        count,
-        *printed("partition", "offset", "timestamp", "headers", "key", "value"),
-        broker=broker,
-    )
-    return sorted(
-        lines, key=lambda line: [int(part.split(":")[1]) for part in line.split("\t")[1:3]]
-    )
+    options = print_options("partition", "offset", "timestamp", "headers", "key", "value")
+    lines = ctx.consume(topic, count, *options, broker=broker)
+    return sorted(lines, key=partition_and_offset)
+
+
+def partition_and_offset(line):
+    # A line begins with fields such as "CreateTime:17", "Partition:0" and "Offset:5".
+    _timestamp, partition, offset, *_ = line.split("\t")
+    return int(partition.split(":")[1]), int(offset.split(":")[1])
 
 
 def expect_mirrored(ctx, source, topic, target, mirrored_as, timeout_s=40):
-    ends = end_offsets(ctx, source, topic)
-    eventually(
-        lambda: (
-            expect_eq(end_offsets(ctx, target, mirrored_as), ends, f"end offsets of {mirrored_as}")
-            or True
-        ),
-        f"{topic} is mirrored as {mirrored_as}",
-        timeout_s,
-    )
+    """Waits until the copy has the end offsets of the topic, and compares their records."""
+    source_ends = end_offsets(ctx, source, topic)
+
+    def has_caught_up():
+        target_ends = end_offsets(ctx, target, mirrored_as)
+        expect_eq(target_ends, source_ends, f"end offsets of {mirrored_as}")
+        return True
+
+    eventually(has_caught_up, f"{topic} is mirrored as {mirrored_as}", timeout_s)
     expect_eq(
         records(ctx, target, mirrored_as),
         records(ctx, source, topic),
@@ -201,9 +199,6 @@ def group_offsets(ctx, broker, group):
     out = ctx.tool(
         "kafka-consumer-groups", "--describe", "--group", group, broker=broker, rc=None
     ).out
-    return {
-        (topic, int(partition)): int(offset)
-        for topic, partition, offset in re.findall(
-            rf"^{re.escape(group)} +(\S+) +(\d+) +(\d+) ", out, re.MULTILINE
-        )
-    }
+    # The first columns are GROUP, TOPIC, PARTITION and CURRENT-OFFSET.
+    rows = re.findall(rf"^{re.escape(group)} +(\S+) +(\d+) +(\d+) ", out, re.MULTILINE)
+    return {(topic, int(partition)): int(offset) for topic, partition, offset in rows}

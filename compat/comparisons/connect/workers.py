@@ -1,12 +1,11 @@
 """Kafka Connect workers in distributed mode, each in its own process and controlled through the
 REST API.
 """
-# The functions that loops define are called in the same iteration.
-# ruff: noqa: B023
 
 import json
 import urllib.error
 import urllib.request
+from http import HTTPStatus
 
 from compat.lib.harness import CheckFailed, eventually, expect, expect_eq
 from compat.lib.paths import KAFKA_HOME
@@ -34,17 +33,24 @@ WORKER = {
     "producer.reconnect.backoff.max.ms": 200,
     "consumer.reconnect.backoff.max.ms": 200,
 }
-# Timeouts of a sink's consumers. With the consumer protocol they are set in the broker, with the
-# classic protocol in each consumer.
+# Short intervals for the heartbeats of the consumer protocol, and for aborting transactions that
+# have timed out.
 BROKER = {
     "group.consumer.heartbeat.interval.ms": 500,
     "group.consumer.min.heartbeat.interval.ms": 500,
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": 500,
 }
+# Short timeouts for the consumers of a sink. With the classic protocol, each consumer sets its own.
 CLASSIC = {
     "consumer.override.session.timeout.ms": "6000",
     "consumer.override.heartbeat.interval.ms": "500",
 }
+# A worker answers with these while it starts or rebalances.
+TEMPORARY_STATUSES = (
+    HTTPStatus.CONFLICT,
+    HTTPStatus.INTERNAL_SERVER_ERROR,
+    HTTPStatus.SERVICE_UNAVAILABLE,
+)
 
 
 class Worker:
@@ -53,23 +59,13 @@ class Worker:
     def __init__(self, ctx, name, tool, arguments, settings):
         (self.port,) = free_ports(1)
         self.id = f"127.0.0.1:{self.port}"
+
+        properties = {**settings, "listeners": f"http://{self.id}"}
         path = ctx.work_dir / f"{name}.properties"
-        path.write_text(
-            "".join(
-                f"{key}={value}\n"
-                for key, value in {**settings, "listeners": f"http://{self.id}"}.items()
-            )
-        )
-        # The file connectors are those of Apache Kafka 4.3. They use a class of that release's
-        # clients, which 4.4 has moved.
-        connectors = [
-            jar
-            for name in ("connect-file", "kafka-clients")
-            for jar in older_kafka("4.3").glob(f"{name}-*.jar")
-        ]
-        class_path = ":".join(map(str, [f"{KAFKA_HOME}/libs/*", *connectors]))
+        path.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
+
         self.process = ctx.tool_start(
-            tool, path, *arguments, heap="-Xmx192m", log_level="INFO", class_path=class_path
+            tool, path, *arguments, heap="-Xmx192m", log_level="INFO", class_path=_class_path()
         )
 
     def rest(self, method, path, body=None):
@@ -78,6 +74,7 @@ class Worker:
         """
         if self.process.process.poll() is not None:
             raise RuntimeError(f"the worker {self.id} has ended; see {self.process.err_path}")
+
         data = None if body is None else json.dumps(body).encode()
         request = urllib.request.Request(
             f"http://{self.id}{path}", data, {"Content-Type": "application/json"}, method=method
@@ -87,7 +84,7 @@ class Worker:
                 return answer.status, _parsed(answer.read())
         except urllib.error.HTTPError as error:
             text = error.read().decode(errors="replace")
-            if error.code in (409, 500, 503):
+            if error.code in TEMPORARY_STATUSES:
                 raise CheckFailed(f"{method} {path}: {error.code} {text}") from None
             return error.code, _parsed(text)
         except OSError as error:
@@ -99,7 +96,8 @@ class Connect:
 
     def __init__(self, ctx, workers, broker=None, **settings):
         self.settings = settings
-        self.ctx, self.broker = ctx, broker or ctx.new_broker(BROKER)
+        self.ctx = ctx
+        self.broker = broker or ctx.new_broker(BROKER)
         self.group = ctx.unique("connect")
         self.workers = []
         for _ in range(workers):
@@ -131,7 +129,7 @@ class Connect:
     def wait_until_ready(self):
         for worker in self.workers:
             eventually(
-                lambda: worker.rest("GET", "/connectors")[0] == 200,
+                lambda worker=worker: worker.rest("GET", "/connectors")[0] == 200,
                 f"the worker {worker.id} answers; its log: {worker.process.err_path}",
                 timeout_s=60,
             )
@@ -150,16 +148,13 @@ class Connect:
     def wait_for(self, connector, state="RUNNING", tasks=1):
         """Waits until the connector and its tasks are in this state."""
 
-        def there():
+        def checked_status():
             status = self.status(connector)
-            expect_eq(
-                [status["connector"]["state"], *(task["state"] for task in status["tasks"])],
-                [state] * (1 + tasks),
-                f"states: {status}",
-            )
+            states = [status["connector"]["state"], *(task["state"] for task in status["tasks"])]
+            expect_eq(states, [state] * (1 + tasks), f"states: {status}")
             return status
 
-        return eventually(there, f"{connector} is {state}", timeout_s=40)
+        return eventually(checked_status, f"{connector} is {state}", timeout_s=40)
 
     def source(self, name, file, topic, **more):
         config = {
@@ -196,8 +191,19 @@ class Connect:
             "kafka-get-offsets", "--topic", topic, broker=self.broker, rc=None
         ).lines
         expect(len(end) == 1, f"{topic} has one partition: {end}")
-        count = int(end[0].split(":")[2])
+
+        _topic, _partition, end_offset = end[0].split(":")
+        count = int(end_offset)
         return self.ctx.consume(topic, count, broker=self.broker) if count else []
+
+
+def _class_path():
+    """Returns the class path of a worker: Apache Kafka 4.4, and the file connectors of 4.3."""
+    entries = [f"{KAFKA_HOME}/libs/*"]
+    # These connectors also need the clients of 4.3, because 4.4 has moved a class that they use.
+    for library in "connect-file", "kafka-clients":
+        entries += older_kafka("4.3").glob(f"{library}-*.jar")
+    return ":".join(map(str, entries))
 
 
 def _parsed(text):

@@ -3,6 +3,11 @@ settings.
 
 Ottla must admit no client that Apache Kafka refuses, give it the same permissions, and log each
 denial that Kafka's authorizer logs.
+
+Each seed generates the settings of one node with many listeners (security_settings.py). Both
+brokers start with them, and the same clients try each listener (credentials.py). The comparison is
+repeated after dynamic changes of the settings, and after a restart. A doubtful configuration has a
+setting that may prevent the start, so Ottla is allowed to refuse it.
 """
 
 import argparse
@@ -16,8 +21,18 @@ from collections import Counter
 from contextlib import closing
 from pathlib import Path
 from random import Random
+from typing import NamedTuple
 
 from compat.comparisons.differential.cluster import schemas
+from compat.comparisons.differential.codes import (
+    AclResource,
+    ConfigOperation,
+    ConfigResource,
+    Error,
+    Operation,
+    Pattern,
+    Permission,
+)
 from compat.comparisons.differential.credentials import (
     PRINCIPALS,
     SECRET,
@@ -33,8 +48,10 @@ from compat.lib.jvm import java_command
 from compat.lib.kafka_codec import Connection
 from compat.lib.ports import free_ports
 
-TOPIC, BROKER = 2, 4
-LITERAL, ALLOW, DESCRIBE_CONFIGS = 3, 3, 10
+# The variables that only Kafka's start scripts read. The JVM reads the others itself.
+SCRIPT_VARIABLES = [name for name in JVM_VARIABLES if "JAVA" not in name]
+DENIAL_TIMEOUT_S = 30
+# The settings of every node, unless the generated ones replace them.
 BASE = {
     "controller.listener.names": "CONTROLLER,CONTROLLER2",
     "inter.broker.listener.name": "PLAINTEXT",
@@ -58,29 +75,18 @@ class Node(Broker):
         self.env = settings.variables
         self.ports = dict(zip(settings.protocols, free_ports(len(settings.protocols)), strict=True))
         self.schemas = schemas()
-        self.markers = 0
+        self.marker_count = 0
 
     def write_properties(self, path=None):
-        own = super().properties()
-        own["listeners"] += "".join(
-            f",{name}://127.0.0.1:{port}" for name, port in self.ports.items()
-        )
-        own["listener.security.protocol.map"] += "".join(
-            f" , {name} : {protocol.lower()}" for name, protocol in self.settings.protocols.items()
-        )
+        properties = super().properties()
+        for name, protocol in self.settings.protocols.items():
+            properties["listeners"] += f",{name}://127.0.0.1:{self.ports[name]}"
+            # Both brokers must accept the spaces and the lower case.
+            properties["listener.security.protocol.map"] += f" , {name} : {protocol.lower()}"
 
-        def escape(value):
-            return "".join(
-                char if " " < char <= "~" and char != "\\" else f"\\u{ord(char):04x}"
-                for char in value
-            )
-
-        self.properties_path.write_text(
-            "".join(
-                f"{key}={escape(value)}\n"
-                for key, value in (own | BASE | self.settings.properties).items()
-            )
-        )
+        properties = properties | BASE | self.settings.properties
+        lines = [f"{key}={escape_property(value)}\n" for key, value in properties.items()]
+        self.properties_path.write_text("".join(lines))
 
     def format(self):
         """Formats with Ottla for both kinds, which saves a JVM, and without the generated settings,
@@ -108,7 +114,10 @@ class Node(Broker):
     def _command(self):
         if self.kind == "ottla":
             return super()._command()
-        options = " ".join(self.env.get(name, "") for name in JVM_VARIABLES[2:-1]).split()
+
+        options = []
+        for name in SCRIPT_VARIABLES:
+            options += self.env.get(name, "").split()
         return java_command(
             self.heap,
             *options,
@@ -120,11 +129,12 @@ class Node(Broker):
             self.properties_path,
         )
 
-    def refusal(self):
+    def try_start(self):
         """Starts the node. Returns the end of its log if it exits instead."""
         try:
             self.start()
         except BrokerError as error:
+            # A node that a signal has ended has not refused its settings.
             if self.process.returncode < 0:
                 raise
             return str(error)
@@ -134,49 +144,49 @@ class Node(Broker):
         with closing(Connection(self.schemas, self.bootstrap)) as connection:
             return connection.call(api, version, message)
 
-    def allow(self, grants):
+    def allow(self, users_by_topic):
+        """Allows each user to describe the configs of its topic."""
         creations = [
             {
-                "ResourceType": TOPIC,
+                "ResourceType": AclResource.TOPIC,
                 "ResourceName": topic,
-                "ResourcePatternType": LITERAL,
+                "ResourcePatternType": Pattern.LITERAL,
                 "Principal": f"User:{user}",
                 "Host": "*",
-                "Operation": DESCRIBE_CONFIGS,
-                "PermissionType": ALLOW,
+                "Operation": Operation.DESCRIBE_CONFIGS,
+                "PermissionType": Permission.ALLOW,
             }
-            for topic, user in grants
+            for topic, user in users_by_topic.items()
         ]
         results = self.call("CreateAcls", 3, {"Creations": creations})["Results"]
         assert not any(result["ErrorCode"] for result in results), results
 
-    def alter(self, key, value):
-        """Returns whether the node accepts the dynamic value."""
+    def try_alter(self, key, value):
+        """Sets a dynamic value, and returns whether the node accepts it."""
         resource = {
-            "ResourceType": BROKER,
+            "ResourceType": ConfigResource.BROKER,
             "ResourceName": "1",
-            "Configs": [{"Name": key, "ConfigOperation": 0, "Value": value}],
+            "Configs": [{"Name": key, "ConfigOperation": ConfigOperation.SET, "Value": value}],
         }
-        return (
-            self.call("IncrementalAlterConfigs", 1, {"Resources": [resource]})["Responses"][0][
-                "ErrorCode"
-            ]
-            == 0
-        )
+        response = self.call("IncrementalAlterConfigs", 1, {"Resources": [resource]})
+        return response["Responses"][0]["ErrorCode"] == Error.NONE
 
-    def settle(self):
-        """Waits until the node has applied all earlier changes, which precede a new ACL in the
-        metadata log.
+    def wait_for_changes(self):
+        """Waits until the node has applied all earlier changes.
+
+        It creates an ACL as a marker. The node applies the metadata log in order, so the earlier
+        changes are in effect once the marker is visible.
         """
-        self.markers += 1
-        topic = f"marker-{self.markers}"
-        self.allow([(topic, "marker")])
+        self.marker_count += 1
+        topic = f"marker-{self.marker_count}"
+        self.allow({topic: "marker"})
+
         query = {
-            "ResourceTypeFilter": TOPIC,
+            "ResourceTypeFilter": AclResource.TOPIC,
             "ResourceNameFilter": topic,
-            "PatternTypeFilter": LITERAL,
-            "Operation": 1,
-            "PermissionType": 1,
+            "PatternTypeFilter": Pattern.LITERAL,
+            "Operation": Operation.ANY,
+            "PermissionType": Permission.ANY,
         }
         eventually(
             lambda: self.call("DescribeAcls", 3, query)["Resources"],
@@ -185,23 +195,47 @@ class Node(Broker):
         )
 
     def restart_from_snapshot(self):
+        if self.kind == "kafka":
+            # Only the second snapshot from now on is certain to have started after the last change.
+            self._wait_for_new_snapshot()
+            self._wait_for_new_snapshot()
+
+        self.stop()
+        self.start_as_configured()
+        self.wait_for_changes()
+
+    def _wait_for_new_snapshot(self):
         def snapshots():
             return set((self.data_dir / "__cluster_metadata-0").glob("*.checkpoint"))
 
-        # Only the second snapshot from now on is certain to have started after the last change.
-        for _ in range(2 if self.kind == "kafka" else 0):
-            before = snapshots()
-            self.settle()
-            eventually(lambda known=before: snapshots() - known, "a snapshot")
-        self.stop()
-        self.start_as_configured()
-        self.settle()
+        before = snapshots()
+        # The marker is a new record, without which the node would write no further snapshot.
+        self.wait_for_changes()
+        eventually(lambda: snapshots() - before, "a snapshot")
+
+
+def escape_property(value):
+    """Escapes spaces, backslashes and all but printable ASCII for a Java properties file."""
+    text = ""
+    for char in value:
+        is_plain = " " < char <= "~" and char != "\\"
+        text += char if is_plain else f"\\u{ord(char):04x}"
+    return text
+
+
+class Nodes(NamedTuple):
+    kafka: Node
+    ottla: Node
 
 
 class Comparison:
+    """Compares configurations, and collects the differences of all of them."""
+
     def __init__(self, credentials, directory):
-        self.credentials, self.directory = credentials, directory
-        self.counts, self.differences = Counter(), []
+        self.credentials = credentials
+        self.directory = directory
+        self.counts = Counter()
+        self.differences = []
 
     def test(self, seed, listeners, is_doubtful=False, restarts=False):
         """Compares one configuration: after the start, after the dynamic changes, and optionally
@@ -210,101 +244,112 @@ class Comparison:
         random = Random(seed)
         directory = self.directory / f"seed-{seed}"
         directory.mkdir()
-        settings = Generator(random, self.credentials.dir, directory / "jaas.conf").generate(
-            listeners, is_doubtful
-        )
-        (directory / "jaas.conf").write_text(settings.jaas_file, encoding="utf-8")
+
+        jaas_path = directory / "jaas.conf"
+        generator = Generator(random, self.credentials.dir, jaas_path)
+        settings = generator.generate(listeners, is_doubtful)
+        jaas_path.write_text(settings.jaas_file, encoding="utf-8")
         if restarts:
             # At a start, Apache Kafka reads the dynamic settings from a snapshot.
             settings.properties["metadata.log.max.snapshot.interval.ms"] = "2000"
 
-        attempts = []
-        for name, protocol in settings.protocols.items():
-            attempts += clients(
-                name,
-                protocol,
-                self.credentials.tokens if name in settings.token_listeners else [],
-                random,
-            )
-
-        nodes = [Node(kind, directory, settings) for kind in ("kafka", "ottla")]
+        all_clients = self._clients(settings, random)
+        nodes = Nodes(Node("kafka", directory, settings), Node("ottla", directory, settings))
         self.counts["configurations"] += 1
         try:
             if not self._start(seed, nodes, settings):
                 return
-            self._compare(f"seed {seed}", nodes, attempts)
+            self._compare(f"seed {seed}", nodes, all_clients)
 
-            # Only values that Apache Kafka has stored can be in the metadata log of a cluster that
-            # moves to Ottla.
-            for key, value in settings.dynamic:
-                if nodes[0].alter(key, value):
-                    self.counts["dynamic values"] += 1
-                    if not nodes[1].alter(key, value):
-                        self._report(
-                            "refused dynamic values", f"seed {seed}: Ottla refuses {key}={value!a}"
-                        )
-            for node in nodes:
-                node.settle()
-            self._compare(f"seed {seed} with dynamic values", nodes, attempts)
+            self._apply_dynamic_values(seed, nodes, settings)
+            self._compare(f"seed {seed} with dynamic values", nodes, all_clients)
 
             if restarts:
                 for node in nodes:
                     node.restart_from_snapshot()
-                self._compare(f"seed {seed} after a restart", nodes, attempts)
+                self._compare(f"seed {seed} after a restart", nodes, all_clients)
         except AssertionError as error:
             self._report("failures", f"seed {seed}: {error}")
         finally:
             for node in nodes:
                 node.kill9()
 
+    def _clients(self, settings, random):
+        """Returns the clients of all listeners."""
+        all_clients = []
+        for listener, protocol in settings.protocols.items():
+            tokens = self.credentials.tokens if listener in settings.token_listeners else []
+            all_clients += clients(listener, protocol, tokens, random)
+        return all_clients
+
     def _start(self, seed, nodes, settings):
-        """Returns whether both nodes run."""
-        kafka, ottla = nodes
-        if refusal := ottla.refusal():
+        """Starts both nodes and creates the ACLs. Returns whether both nodes run."""
+        refusal = nodes.ottla.try_start()
+        if refusal:
             # A node that does not start admits no client.
             if settings.doubtful:
                 self.counts["refused starts"] += 1
             else:
                 self._report("wrongly refused starts", f"seed {seed}: {refusal}")
             return False
-        if refusal := kafka.refusal():
+
+        refusal = nodes.kafka.try_start()
+        if refusal:
             self._report(
                 "starts only with Ottla",
                 f"seed {seed}: Ottla starts with {settings.doubtful}, but {refusal}",
             )
             return False
 
+        # The last topic has no principal, and so gets no ACL.
+        users_by_topic = dict(zip(TOPICS, PRINCIPALS, strict=False))
         for node in nodes:
-            node.allow(zip(TOPICS, PRINCIPALS, strict=False))
-            node.settle()
+            node.allow(users_by_topic)
+            node.wait_for_changes()
         return True
 
-    def _compare(self, phase, nodes, attempts):
-        logs = [Denials(node) for node in nodes]
-        for log in logs:
-            log.new()
+    def _apply_dynamic_values(self, seed, nodes, settings):
+        for key, value in settings.dynamic:
+            # Only values that Apache Kafka has stored can be in the metadata log of a cluster that
+            # moves to Ottla.
+            if not nodes.kafka.try_alter(key, value):
+                continue
 
-        for client in attempts:
-            expected, actual = (
-                client.attempt(node.ports[client.listener], node.schemas, self.credentials)
-                for node in nodes
-            )
+            self.counts["dynamic values"] += 1
+            if not nodes.ottla.try_alter(key, value):
+                self._report(
+                    "refused dynamic values", f"seed {seed}: Ottla refuses {key}={value!a}"
+                )
+
+        for node in nodes:
+            node.wait_for_changes()
+
+    def _compare(self, phase, nodes, all_clients):
+        """Tries each client on both nodes, and compares the results and the logged denials."""
+        kafka_log = Denials(nodes.kafka)
+        ottla_log = Denials(nodes.ottla)
+        # Skip the denials of earlier phases.
+        kafka_log.new()
+        ottla_log.new()
+
+        for client in all_clients:
+            expected = self._attempt(client, nodes.kafka)
+            actual = self._attempt(client, nodes.ottla)
             self.counts["admitted" if expected else "refused"] += 1
             if actual != expected:
-                kind = (
-                    "admitted only by Ottla"
-                    if not expected
-                    else "other permissions"
-                    if actual
-                    else "admitted only by Apache Kafka"
-                )
+                kind = kind_of_difference(expected, actual)
                 self._report(kind, f"{phase}: {client!a}: Apache Kafka {expected}, Ottla {actual}")
 
-        # Ottla escapes control characters in its log.
-        denials = {denial for denial in logs[0].new() if min(denial[0]) >= " "}
+        # Ottla escapes control characters in its log, so such denials cannot be compared.
+        denials = {denial for denial in kafka_log.new() if has_printable_principal(denial)}
         self.counts["kinds of denials"] += len(denials)
-        for denial in logs[1].missing(denials, 0 if self.differences else 30):
+        # After a difference, denials are expected to be missing, so waiting is pointless.
+        timeout_s = 0 if self.differences else DENIAL_TIMEOUT_S
+        for denial in ottla_log.missing(denials, timeout_s):
             self._report("unlogged denials", f"{phase}: {denial!a}")
+
+    def _attempt(self, client, node):
+        return client.attempt(node.ports[client.listener], node.schemas, self.credentials)
 
     def _report(self, kind, text):
         self.counts[kind] += 1
@@ -312,7 +357,20 @@ class Comparison:
         print(self.differences[-1])
 
 
-def main():
+def kind_of_difference(kafka_result, ottla_result):
+    if not kafka_result:
+        return "admitted only by Ottla"
+    if not ottla_result:
+        return "admitted only by Apache Kafka"
+    return "other permissions"
+
+
+def has_printable_principal(denial):
+    principal = denial[0]
+    return all(char >= " " for char in principal)
+
+
+def parse_options():
     parser = argparse.ArgumentParser(
         prog="just admission",
         description=__doc__,
@@ -333,8 +391,16 @@ def main():
     )
     parser.add_argument("--listeners", type=int, default=16, help="listeners of each configuration")
     options = parser.parse_args()
-    if not os.access(binary := os.environ.get("OTTLA_BIN", ""), os.X_OK):
+
+    binary = os.environ.get("OTTLA_BIN", "")
+    if not os.access(binary, os.X_OK):
         parser.error(f"OTTLA_BIN: {binary} is not an executable file")
+    return options
+
+
+def main():
+    options = parse_options()
+    # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     sys.stdout.reconfigure(line_buffering=True)
 
@@ -343,18 +409,13 @@ def main():
         comparison = Comparison(credentials, directory)
         for index in range(options.configs + options.doubtful):
             seed = options.seed + index
-            known = len(comparison.differences)
-            comparison.test(
-                seed,
-                options.listeners,
-                is_doubtful=index >= options.configs,
-                restarts=index < options.configs,
-            )
-            print(
-                f"seed {seed}: "
-                + ", ".join(f"{count} {name}" for name, count in comparison.counts.items())
-            )
-            if len(comparison.differences) == known:
+            is_doubtful = index >= options.configs
+            differences_before = len(comparison.differences)
+            comparison.test(seed, options.listeners, is_doubtful, restarts=not is_doubtful)
+
+            progress = ", ".join(f"{count} {name}" for name, count in comparison.counts.items())
+            print(f"seed {seed}: {progress}")
+            if len(comparison.differences) == differences_before:
                 shutil.rmtree(directory / f"seed-{seed}")
 
     if comparison.differences:

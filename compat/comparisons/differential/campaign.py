@@ -1,5 +1,9 @@
 """Sends generated configurations and requests to Apache Kafka and to $OTTLA_BIN, and saves each new
 kind of difference as a short case.
+
+For each seed, both clusters start with the same configuration and receive the same sequences of
+requests (steps). If a difference is neither documented nor known, the campaign removes steps and
+simplifies the configuration as long as the difference remains, and saves the result.
 """
 
 import argparse
@@ -14,18 +18,31 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
+from typing import NamedTuple
 
 from compat.comparisons.differential.cases import write_case
 from compat.comparisons.differential.cluster import ComparedCluster
-from compat.comparisons.differential.compare import differences, is_placement
+from compat.comparisons.differential.compare import Difference, differences, is_placement
 from compat.comparisons.differential.generator import Generator
 from compat.comparisons.differential.session import READ_ONLY, Session, new_prefix
 from compat.comparisons.differential.settings import generate_config, simpler_configs
 from compat.lib import kafka_codec
 from compat.lib.paths import TARGET
 
+# The number of random steps in a sequence.
 STEPS = 60
+# The time limit for removing ranges of steps from one case.
 SHRINK_S = 8
+
+REQUESTS_SINCE_DIFFERENCE = "requests since the last difference"
+CONFIGS_SINCE_DIFFERENCE = "configurations since the last difference"
+
+
+class Finding(NamedTuple):
+    """The first occurrence of a difference in a sequence."""
+
+    difference: Difference
+    step_count: int  # up to and including the step that has revealed it
 
 
 @dataclass
@@ -34,156 +51,243 @@ class Run:
 
     steps: list = field(default_factory=list)
     answers: list = field(default_factory=list)
+    # The quotes from the documentation that describe the accepted differences.
     accepted: list = field(default_factory=list)
-    # For the name of each other difference: the first occurrence, and the number of steps up to it.
-    found: dict = field(default_factory=dict)
+    # A Finding for each other difference, by its name.
+    findings: dict = field(default_factory=dict)
+
+    def add_differences(self, found):
+        """Records the differences of the last step: all accepted ones, and one of the others."""
+        self.accepted += {difference.entry for difference in found if difference.entry}
+
+        undocumented = [difference for difference in found if not difference.entry]
+        if undocumented:
+            # Any other field says more about the cause than an error message.
+            first = min(undocumented, key=lambda difference: difference.is_message)
+            self.findings.setdefault(first.name, Finding(first, len(self.steps)))
 
 
 class Campaign:
-    def __init__(self, clusters, out):
-        self.clusters, self.out, self.sent = clusters, out, []
-        self.known = {path.stem for path in out.glob("*.jsonl")}
-        self.counts, self.accepted, self.found = Counter(), Counter(), Counter()
+    """Compares the two clusters, and saves the cases in the directory `out`."""
+
+    def __init__(self, directory, out):
+        self.directory = directory
+        self.out = out
+        self.kafka = ComparedCluster("kafka", directory)
+        self.ottla = ComparedCluster("ottla", directory)
+
+        self.known_names = {path.stem for path in out.glob("*.jsonl")}
+        # The steps of the current run, which are saved if it fails.
+        self.current_steps = []
+
+        self.progress = Counter()
+        self.accepted = Counter()
+        self.not_accepted = Counter()
 
     def test(self, seed, requests, plain):
         """Tests the configuration of this seed with about this number of requests."""
         config = {} if plain else generate_config(Random(seed))
         # Several nodes take much longer to become idle.
         requests = requests // config.get("nodes", 1) + 1
+
         refusals = self.start(config)
         if any(refusals):
-            self.counts["configurations refused"] += 1
+            self.progress["configurations refused"] += 1
             if not all(refusals):
                 self.report(f"start_{seed}", f"only one broker starts with {config}: {refusals}")
             return
-        self.counts.update(["configurations", "configurations since the last difference"])
-        kafka, shrunk, end = self.clusters[0], {}, self.counts["requests"] + requests
-        with closing(kafka.connect()) as connection:
-            apis = {
-                kafka.schemas.api(api["ApiKey"]): api["MaxVersion"]
-                for api in connection.call("ApiVersions", 0, {})["ApiKeys"]
-            }
-        versions = {
-            api: range(kafka.schemas.versions(api)[0], last + 1) for api, last in apis.items()
-        }
-        for sequence in range(requests):
-            generator = Generator(Random(f"{seed}-{sequence}"), config, kafka.schemas, versions)
-            run = self.run(generator.steps(STEPS), generator.learn)
-            self.counts.update(
-                dict.fromkeys(["requests", "requests since the last difference"], len(run.steps))
-            )
-            self.accepted.update(run.accepted)
-            shrunk |= self.examine(config, run)
-            if self.counts["requests"] >= end:
-                break
-        for simpler in simpler_configs(config):
-            if shrunk and simpler != config and not any(self.start(simpler)):
-                shrunk = {
-                    name: steps
-                    for name, steps in shrunk.items()
-                    if not self.save_if_differs(name, simpler, steps)
-                }
+        self.progress["configurations"] += 1
+        self.progress[CONFIGS_SINCE_DIFFERENCE] += 1
+
+        new_cases = self.run_sequences(seed, config, requests)
+        self.simplify_config(config, new_cases)
 
     def start(self, config):
-        for cluster in self.clusters:
-            cluster.start_with(config)
-        return [cluster.refusal for cluster in self.clusters]
+        """Starts both clusters. Returns for each the reason why it has not started, or None."""
+        self.kafka.start_with(config)
+        self.ottla.start_with(config)
+        return [self.kafka.refusal, self.ottla.refusal]
+
+    def close(self):
+        self.kafka.close()
+        self.ottla.close()
+
+    def run_sequences(self, seed, config, requests):
+        """Sends sequences until they have this number of requests in total. Returns the steps of
+        the new cases by name.
+        """
+        versions = api_versions(self.kafka)
+        new_cases = {}
+        sent = 0
+        for sequence in range(requests):
+            random = Random(f"{seed}-{sequence}")
+            generator = Generator(random, config, self.kafka.schemas, versions)
+            run = self.run(generator.steps(STEPS), generator.learn)
+
+            sent += len(run.steps)
+            self.progress["requests"] += len(run.steps)
+            self.progress[REQUESTS_SINCE_DIFFERENCE] += len(run.steps)
+            self.accepted.update(run.accepted)
+
+            new_cases |= self.examine(config, run)
+            if sent >= requests:
+                break
+        return new_cases
 
     def run(self, steps, learn=lambda answers: None):
-        """Sends the steps to both clusters, until their states may differ."""
-        run, prefix = Run(), new_prefix()
-        self.sent = run.steps
+        """Sends the steps to both clusters, until their states may differ. `learn` receives each
+        answer of Apache Kafka.
+        """
+        run = Run()
+        self.current_steps = run.steps
+        prefix = new_prefix()
         with (
-            closing(Session(self.clusters[0], prefix)) as kafka,
-            closing(Session(self.clusters[1], prefix)) as ottla,
+            closing(Session(self.kafka, prefix)) as kafka,
+            closing(Session(self.ottla, prefix)) as ottla,
         ):
             for step in steps:
                 run.steps.append(step)
-                run.answers.append(answers := kafka.run(step))
-                learn(answers)
-                found = differences(
-                    self.clusters[0].config, run.steps, answers, ottla.run(step, answers)
-                )
-                # Another placement explains other epochs and assignments, but no other error code.
-                if any(map(is_placement, found)) and not any(
-                    difference.path.endswith("ErrorCode") for difference in found
-                ):
+                expected = kafka.run(step)
+                run.answers.append(expected)
+                learn(expected)
+
+                actual = ottla.run(step, expected)
+                found = differences(self.kafka.config, run.steps, expected, actual)
+                if is_explained_by_placement(found):
                     run.accepted.append("placement")
                     break
-                run.accepted += {difference.entry for difference in found} - {None}
-                if first := min(
-                    (difference for difference in found if not difference.entry),
-                    key=lambda other: other.is_message,
-                    default=None,
-                ):
-                    run.found.setdefault(first.name, (first, len(run.steps)))
+
+                run.add_differences(found)
                 if any(difference.may_change_state for difference in found):
                     break
         return run
 
     def examine(self, config, run):
-        """Shrinks and saves the new differences of a run, and returns their steps."""
-        shrunk = {}
-        for name, (difference, length) in run.found.items():
-            if name in self.known:
+        """Shrinks and saves the new differences of a run, and returns their steps by name."""
+        new_cases = {}
+        for name, (difference, step_count) in run.findings.items():
+            if name in self.known_names:
                 self.count_difference(name)
-            elif steps := self.shrink(name, config, run.steps[:length]):
-                shrunk[name] = steps
+                continue
+
+            steps = run.steps[:step_count]
+            fewer_steps = self.shrink(name, config, steps)
+            if fewer_steps:
+                new_cases[name] = fewer_steps
                 self.report(name, difference)
             else:
-                self.counts["differences that did not repeat"] += 1
-                write_case(
-                    self.out / "unrepeated" / f"{name}.jsonl",
-                    config,
-                    run.steps[:length],
-                    run.answers[:length],
-                )
+                self.progress["differences that did not repeat"] += 1
+                path = self.out / "unrepeated" / f"{name}.jsonl"
+                write_case(path, config, steps, run.answers[:step_count])
                 print(f"did not repeat: {difference}")
-        return shrunk
+        return new_cases
 
     def shrink(self, name, config, steps):
-        """Removes ever smaller ranges of steps while the difference remains. Returns None if it
-        does not occur again.
+        """Removes ever smaller ranges of steps while the difference remains, and keeps the last
+        step. Returns None if the difference does not occur again.
         """
-        *before, last = steps
-        writes = [step for step in before if not READ_ONLY.fullmatch(step["api"])]
-        guesses = [], before[:1], before[:2], before[:1] + writes[1:][-3:], writes, before
-        before = next(
-            (guess for guess in guesses if self.save_if_differs(name, config, [*guess, last])), None
-        )
-        if before is None:
+        *earlier, last = steps
+        for setup in likely_setups(earlier):
+            if self.save_if_differs(name, config, [*setup, last]):
+                break
+        else:
             return None
-        size, deadline = len(before), time.monotonic() + SHRINK_S
-        while size := size // 2:
-            for start in reversed(range(0, len(before), size)):
-                shorter = before[:start] + before[start + size :]
-                if time.monotonic() < deadline and self.save_if_differs(
-                    name, config, [*shorter, last]
-                ):
-                    before = shorter
-        return [*before, last]
+
+        deadline = time.monotonic() + SHRINK_S
+        range_size = len(setup) // 2
+        while range_size > 0:
+            for start in reversed(range(0, len(setup), range_size)):
+                if time.monotonic() >= deadline:
+                    break
+                shorter = setup[:start] + setup[start + range_size :]
+                if self.save_if_differs(name, config, [*shorter, last]):
+                    setup = shorter
+            range_size //= 2
+        return [*setup, last]
+
+    def simplify_config(self, config, cases):
+        """Saves each case again with the first simpler configuration that has its difference."""
+        remaining = dict(cases)
+        for simpler in simpler_configs(config):
+            if not remaining or simpler == config:
+                continue
+
+            refusals = self.start(simpler)
+            if any(refusals):
+                continue
+
+            for name, steps in list(remaining.items()):
+                if self.save_if_differs(name, simpler, steps):
+                    del remaining[name]
 
     def save_if_differs(self, name, config, steps):
+        """Runs the steps. If they show the difference, saves them as its case and returns True."""
+        # A simpler configuration may lack the node of a step.
         if any(step.get("node", 1) > config.get("nodes", 1) for step in steps):
             return False
+
         run = self.run(steps)
-        if name in run.found:
-            write_case(self.out / f"{name}.jsonl", config, run.steps, run.answers)
-        return name in run.found
+        if name not in run.findings:
+            return False
+        write_case(self.out / f"{name}.jsonl", config, run.steps, run.answers)
+        return True
+
+    def save_failure(self, name, error):
+        """Reports an exception, and saves the current steps and the logs of the clusters."""
+        self.report(name, repr(error))
+
+        no_answers = [{}] * len(self.current_steps)
+        path = self.out / "unrepeated" / f"{name}.jsonl"
+        write_case(path, self.kafka.config, self.current_steps, no_answers)
+        shutil.copytree(
+            self.directory,
+            self.out / name,
+            ignore=shutil.ignore_patterns("data-*"),
+            dirs_exist_ok=True,
+        )
 
     def report(self, name, details):
         print(f"new: {name}: {details}")
-        self.known.add(name)
+        self.known_names.add(name)
         self.count_difference(name)
 
     def count_difference(self, name):
-        self.found[name] += 1
-        self.counts["requests since the last difference"] = self.counts[
-            "configurations since the last difference"
-        ] = 0
+        self.not_accepted[name] += 1
+        self.progress[REQUESTS_SINCE_DIFFERENCE] = 0
+        self.progress[CONFIGS_SINCE_DIFFERENCE] = 0
 
 
-def main():
+def api_versions(cluster):
+    """Returns the range of versions of each API that the cluster offers."""
+    with closing(cluster.connect()) as connection:
+        offered = connection.call("ApiVersions", 0, {})["ApiKeys"]
+
+    versions = {}
+    for entry in offered:
+        api = cluster.schemas.api(entry["ApiKey"])
+        oldest = cluster.schemas.versions(api)[0]
+        versions[api] = range(oldest, entry["MaxVersion"] + 1)
+    return versions
+
+
+def is_explained_by_placement(found):
+    """Another placement explains other epochs and assignments, but no other error code."""
+    has_other_error = any(difference.path.endswith("ErrorCode") for difference in found)
+    return any(map(is_placement, found)) and not has_other_error
+
+
+def likely_setups(steps):
+    """Returns selections of the steps before a difference that often suffice to cause it. The last
+    selection has all steps.
+    """
+    writes = [step for step in steps if not READ_ONLY.fullmatch(step["api"])]
+    # The first step of a sequence creates its topics.
+    creation = steps[:1]
+    last_writes = writes[1:][-3:]
+    return [[], creation, steps[:2], creation + last_writes, writes, steps]
+
+
+def parse_options():
     parser = argparse.ArgumentParser(
         prog="just differential",
         description=__doc__,
@@ -212,53 +316,52 @@ def main():
         help="directory of the cases; those in it are not shrunk again",
     )
     options = parser.parse_args()
+
     if min(options.configs, options.requests) < 1:
         parser.error("--configs and --requests must be at least 1")
-    if not os.access(binary := os.environ.get("OTTLA_BIN", ""), os.X_OK):
+    binary = os.environ.get("OTTLA_BIN", "")
+    if not os.access(binary, os.X_OK):
         parser.error(f"OTTLA_BIN: {binary} is not an executable file")
+    return options
+
+
+def run_seeds(campaign, options):
+    for seed in range(options.seed, options.seed + options.configs):
+        try:
+            campaign.test(seed, options.requests, options.plain)
+        except (AssertionError, OSError) as error:
+            campaign.save_failure(f"failure_{seed}", error)
+            # The next seed starts new processes.
+            campaign.close()
+
+        progress = ", ".join(f"{count} {name}" for name, count in campaign.progress.items())
+        print(f"seed {seed}: {progress}")
+
+
+def print_counts(title, counts):
+    print(f"{title}: {len(counts)} kinds of differences")
+    for name, count in counts.most_common():
+        print(f"{count:7} {name}")
+
+
+def main():
+    options = parse_options()
     (options.out / "unrepeated").mkdir(parents=True, exist_ok=True)
+    # On SIGTERM, stop the clusters and print the results so far.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     sys.stdout.reconfigure(line_buffering=True)
     # Apache Kafka never answers some invalid requests.
     kafka_codec.PATIENCE_S = 5
+
     with tempfile.TemporaryDirectory(prefix="differential-", dir="/dev/shm") as directory:
-        campaign = Campaign(
-            [ComparedCluster(kind, Path(directory)) for kind in ("kafka", "ottla")], options.out
-        )
+        campaign = Campaign(Path(directory), options.out)
         try:
-            for seed in range(options.seed, options.seed + options.configs):
-                try:
-                    campaign.test(seed, options.requests, options.plain)
-                except (AssertionError, OSError) as error:
-                    campaign.report(f"failure_{seed}", repr(error))
-                    write_case(
-                        options.out / "unrepeated" / f"failure_{seed}.jsonl",
-                        campaign.clusters[0].config,
-                        campaign.sent,
-                        [{}] * len(campaign.sent),
-                    )
-                    shutil.copytree(
-                        directory,
-                        options.out / f"failure_{seed}",
-                        ignore=shutil.ignore_patterns("data-*"),
-                        dirs_exist_ok=True,
-                    )
-                    for cluster in campaign.clusters:
-                        cluster.close()
-                print(
-                    f"seed {seed}: "
-                    + ", ".join(f"{count} {name}" for name, count in campaign.counts.items())
-                )
+            run_seeds(campaign, options)
         finally:
-            for cluster in campaign.clusters:
-                cluster.close()
-            for title, counts in ("accepted", campaign.accepted), ("not accepted", campaign.found):
-                print(
-                    f"{title}: {len(counts)} kinds of differences",
-                    *(f"{count:7} {name}" for name, count in counts.most_common()),
-                    sep="\n",
-                )
-    return bool(campaign.found)
+            campaign.close()
+            print_counts("accepted", campaign.accepted)
+            print_counts("not accepted", campaign.not_accepted)
+    return bool(campaign.not_accepted)
 
 
 if __name__ == "__main__":

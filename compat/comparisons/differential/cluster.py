@@ -1,10 +1,17 @@
-"""Starts clusters of Ottla or Apache Kafka from a configuration, and detects when they are idle."""
+"""Starts clusters of Ottla or Apache Kafka from a configuration, and detects when they are idle.
+
+A configuration is a dict with the optional keys "nodes" (their number), "settings" (of each node)
+and "format" (options for formatting the log directories).
+
+Each node of Ottla is a process. The nodes of Apache Kafka share one JVM, which runs KafkaNodes.java
+and is reused for the next configuration.
+"""
 
 import os
 import shutil
 import subprocess
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 
 from compat.comparisons.differential.settings import BASE, INTERNAL_TOPICS
@@ -17,6 +24,10 @@ from compat.lib.paths import KAFKA_HOME
 from compat.lib.ports import free_ports
 
 CLUSTER_ID = "ZGlmZmVyZW50aWFsLXRlcw"
+IDLE_TIMEOUT_S = 60
+# The key type with which FindCoordinator asks for the coordinator of each internal topic.
+KEY_TYPES = {"__consumer_offsets": 0, "__transaction_state": 1, "__share_group_state": 2}
+INTERNAL_PARTITIONS_DEFAULT = 50
 
 
 def schemas():
@@ -35,9 +46,7 @@ class ComparedNode(Node):
 
 
 class ComparedCluster(Cluster):
-    """One cluster at a time of the kind "ottla" or "kafka". Node 1 is also the controller. All
-    nodes of Apache Kafka share one JVM.
-    """
+    """One cluster at a time of the kind "ottla" or "kafka". Node 1 is also the controller."""
 
     node_class = ComparedNode
 
@@ -50,6 +59,7 @@ class ComparedCluster(Cluster):
         self.refusal = None
         self.starts = 0
         self.jvm = None
+        # The open /proc files with the states of threads, by thread id.
         self.thread_files = {}
 
     def node_directory(self, node_id):
@@ -62,7 +72,8 @@ class ComparedCluster(Cluster):
         if config == self.config:
             return
 
-        self._stop_ottla()
+        self.kill()
+        self._close_thread_files()
         self.starts += 1
         self.refusal = None
         self._replace_nodes(config)
@@ -73,6 +84,7 @@ class ComparedCluster(Cluster):
             self.refusal = str(error)
             return
         finally:
+            # The JVM has used the previous directory until it has started the new nodes.
             shutil.rmtree(self.directory / f"{self.kind}-{self.starts - 1}", ignore_errors=True)
 
         eventually(
@@ -81,8 +93,11 @@ class ComparedCluster(Cluster):
             interval_s=0.02,
         )
         self._start_coordinators()
+        self._fetch_producer_ids()
+        self.wait_until_idle()
 
     def connect(self, node_id=1, user=None):
+        """Returns a connection to a node. With a user, it has logged in with SASL/PLAIN."""
         node = self[node_id]
         connection = Connection(self.schemas, f"127.0.0.1:{node.sasl_port if user else node.port}")
         if user:
@@ -91,47 +106,52 @@ class ComparedCluster(Cluster):
         return connection
 
     def wait_until_idle(self):
-        """Waits for a moment in which no thread can run. A request then has all effects that need
-        no timer, also on a busy machine.
+        """Waits until all threads of the cluster sleep at the same time.
+
+        Earlier requests have then had all effects that need no timer, even on a busy machine.
         """
         pids = [self.jvm.pid] if self.jvm else [node.pid for node in self.brokers]
 
-        def cpu_times():
-            # The clock ids are those that clock_getcpuclockid(3) returns on Linux.
-            return [time.clock_gettime_ns(~pid << 3 | 2) for pid in pids]
-
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + IDLE_TIMEOUT_S
         while time.monotonic() < deadline:
-            before = cpu_times()
-            with suppress(FileNotFoundError, ProcessLookupError):  # A thread has ended.
-                if (
-                    all(
-                        self._sleeps(pid, thread)
-                        for pid in pids
-                        for thread in os.listdir(f"/proc/{pid}/task")
-                    )
-                    and cpu_times() == before
-                ):
-                    return
+            if self._is_idle(pids):
+                return
             time.sleep(0.002)
         raise BrokerError(f"{self.kind} does not become idle")
 
     def close(self):
-        self._stop_ottla()
+        self.kill()
+        self._close_thread_files()
         if self.jvm:
             self.jvm.kill()
             self.jvm.wait()
-        self.config = self.jvm = None
+        self.config = None
+        self.jvm = None
 
-    def _sleeps(self, pid, thread):
+    def _is_idle(self, pids):
+        before_ns = cpu_times_ns(pids)
+        try:
+            for pid in pids:
+                for thread in os.listdir(f"/proc/{pid}/task"):
+                    if not self._is_sleeping(pid, thread):
+                        return False
+            # The states are read one by one, so a thread may have run in the meantime.
+            return cpu_times_ns(pids) == before_ns
+        except (FileNotFoundError, ProcessLookupError):
+            # A thread has ended.
+            return False
+
+    def _is_sleeping(self, pid, thread):
         if thread not in self.thread_files:
             self.thread_files[thread] = os.open(f"/proc/{pid}/task/{thread}/stat", os.O_RDONLY)
+
+        # The file begins with "ID (NAME) STATE", which fits into 40 bytes. The state S is sleeping.
         return b") S " in os.pread(self.thread_files[thread], 40, 0)
 
-    def _stop_ottla(self):
-        self.kill()
+    def _close_thread_files(self):
         while self.thread_files:
-            os.close(self.thread_files.popitem()[1])
+            _, descriptor = self.thread_files.popitem()
+            os.close(descriptor)
 
     def _replace_nodes(self, config):
         self.config = config
@@ -152,62 +172,85 @@ class ComparedCluster(Cluster):
             for node in self.brokers:
                 node.start_as_configured()
             return
+
         if not self.jvm or self.jvm.poll() is not None:
-            command = java_command(
-                "-Xmx2g",
-                "-Dkafka.loglevel=ERROR",
-                "-cp",
-                f"{KAFKA_HOME}/libs/*",
-                Path(__file__).with_name("KafkaNodes.java"),
-            )
-            with open(self.directory / "kafka.log", "ab") as log:
-                self.jvm = subprocess.Popen(
-                    command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
-                )
-        commands = (
-            ["format", "-t", CLUSTER_ID, *node.format_options, "-c", str(node.properties_path)]
-            for node in self.brokers
+            self._launch_jvm()
+        self._start_nodes_in_jvm()
+
+    def _launch_jvm(self):
+        command = java_command(
+            "-Xmx2g",
+            "-Dkafka.loglevel=ERROR",
+            "-cp",
+            f"{KAFKA_HOME}/libs/*",
+            Path(__file__).with_name("KafkaNodes.java"),
         )
-        print(";".join(map("\t".join, commands)), file=self.jvm.stdin, flush=True)
-        if (answer := self.jvm.stdout.readline().strip()) != "started":
+        with open(self.directory / "kafka.log", "ab") as log:
+            self.jvm = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True
+            )
+
+    def _start_nodes_in_jvm(self):
+        """Replaces the nodes in the JVM.
+
+        The JVM reads one line with the arguments of kafka-storage for each node. Tabs separate the
+        arguments, and semicolons the nodes. It answers "started", or the reason of the failure.
+        """
+        commands = []
+        for node in self.brokers:
+            properties = str(node.properties_path)
+            arguments = ["format", "-t", CLUSTER_ID, *node.format_options, "-c", properties]
+            commands.append("\t".join(arguments))
+        print(";".join(commands), file=self.jvm.stdin, flush=True)
+
+        answer = self.jvm.stdout.readline().strip()
+        if answer != "started":
             raise BrokerError(answer or "the JVM has ended")
 
     def _start_coordinators(self):
-        """Creates the internal topics with node 1 as their leader, and lets each broker fetch its
-        first block of producer ids.
-        """
-        settings, node_ids = self[1].properties(), [node.id for node in self.brokers]
+        """Creates the internal topics with node 1 as the leader of all their partitions."""
+        settings = self[1].properties()
+        # This form of a key is valid for all key types.
+        key = f"group:{CLUSTER_ID}:0"
+
         with closing(self.connect()) as connection:
-            for key_type, (name, prefix) in enumerate(INTERNAL_TOPICS.items()):
-                if len(node_ids) > 1:
-                    replicas = [
-                        {"PartitionIndex": index, "BrokerIds": node_ids}
-                        for index in range(int(settings.get(f"{prefix}.num.partitions", 50)))
-                    ]
-                    connection.call(
-                        "CreateTopics",
-                        4,
-                        {
-                            "Topics": [
-                                {
-                                    "Name": name,
-                                    "NumPartitions": -1,
-                                    "ReplicationFactor": -1,
-                                    "Assignments": replicas,
-                                }
-                            ]
-                        },
+            for topic, prefix in INTERNAL_TOPICS.items():
+                # FindCoordinator also creates the topic, but would spread it over several nodes.
+                if len(self.brokers) > 1:
+                    partitions = settings.get(
+                        f"{prefix}.num.partitions", INTERNAL_PARTITIONS_DEFAULT
                     )
-                connection.call(
-                    "FindCoordinator",
-                    6,
-                    {"KeyType": key_type, "CoordinatorKeys": [f"group:{CLUSTER_ID}:0"]},
-                )
-        for node_id in node_ids:
-            with closing(self.connect(node_id)) as connection:
+                    self._create_on_node_1(connection, topic, int(partitions))
+
+                request = {"KeyType": KEY_TYPES[topic], "CoordinatorKeys": [key]}
+                connection.call("FindCoordinator", 6, request)
+
+    def _create_on_node_1(self, connection, name, partitions):
+        """Creates a topic with replicas on all nodes. The first replica is the leader."""
+        node_ids = [node.id for node in self.brokers]
+        topic = {
+            "Name": name,
+            "NumPartitions": -1,
+            "ReplicationFactor": -1,
+            "Assignments": [
+                {"PartitionIndex": index, "BrokerIds": node_ids} for index in range(partitions)
+            ],
+        }
+        connection.call("CreateTopics", 4, {"Topics": [topic]})
+
+    def _fetch_producer_ids(self):
+        """Makes each broker fetch its first block of producer ids from the controller."""
+        for node in self.brokers:
+            with closing(self.connect(node.id)) as connection:
                 eventually(
                     lambda: connection.call("InitProducerId", 0, {})["ErrorCode"] == 0,
                     "the broker has producer ids",
                     interval_s=0.05,
                 )
-        self.wait_until_idle()
+
+
+def cpu_times_ns(pids):
+    """Returns the CPU time of each process."""
+    # Python lacks clock_getcpuclockid, so compute the id as it does on Linux: the complement of the
+    # pid, followed by three bits for the type of clock. Type 2 is the run time.
+    return [time.clock_gettime_ns((~pid << 3) | 2) for pid in pids]

@@ -1,47 +1,54 @@
-"""Finds the differences between two answers, and decides which of them are documented."""
+"""Finds the differences between two answers, and decides which of them are documented.
+
+A step is one request of a sequence. The answer to a step has the responses that it has caused, by
+the number of their own step. A response is a decoded message, or a word such as "timeout".
+
+`differences` compares two answers field by field. Each Difference has a name that identifies its
+kind. It is accepted if a rule in `ACCEPTED`, at the end of this file, matches the name and the
+circumstances. Each rule quotes the entry of docs/using/differences.md that gives the reason.
+"""
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
+from typing import NamedTuple
 
+from compat.comparisons.differential.codes import Error, Timestamp
 from compat.comparisons.differential.session import READ_ONLY
 
-NAMES = ("Name", "Topic", "TopicName", "TopicId", "ResourceType", "ResourceName")
+# The words that take the place of a response.
+OUTCOMES = ("closed", "timeout", "waiting")
+# The fields that identify a topic or a resource in a list.
+IDENTIFYING_FIELDS = ("Name", "Topic", "TopicName", "TopicId", "ResourceType", "ResourceName")
 
 
 @dataclass
 class Difference:
-    config: dict
-    steps: list
-    step: dict
-    # The whole response of Ottla.
-    response: object
-    path: str
+    """A field with different values in the responses of Apache Kafka and Ottla."""
+
+    config: dict  # of both clusters
+    steps: list  # of the sequence
+    step: dict  # the one to which the responses belong
+    response: object  # the whole response of Ottla
+    path: str  # such as `Produce.Responses.PartitionResponses.ErrorCode`
     kafka: object
     ottla: object
 
     @property
     def name(self):
-        """Identifies the kind of difference: the field, and the values if they are error codes or
-        have different types.
+        """Identifies the kind of difference as PATH_KAFKA_OTTLA, such as `Heartbeat.ErrorCode_0_27`
+        or `Produce_timeout_value`.
         """
+        return f"{self.path}_{self._classify(self.kafka)}_{self._classify(self.ottla)}"
 
-        def kind(value):
-            is_outcome = self.path.endswith("ErrorCode") or value in (
-                "closed",
-                "timeout",
-                "waiting",
-            )
-            return (
-                str(value)
-                if is_outcome
-                else "null"
-                if value is None
-                else "empty"
-                if value in ("", [])
-                else "value"
-            )
-
-        return f"{self.path}_{kind(self.kafka)}_{kind(self.ottla)}"
+    def _classify(self, value):
+        if self.path.endswith("ErrorCode") or value in OUTCOMES:
+            return str(value)
+        if value is None:
+            return "null"
+        if value in ("", []):
+            return "empty"
+        return "value"
 
     @property
     def is_message(self):
@@ -49,572 +56,703 @@ class Difference:
 
     @property
     def may_change_state(self):
-        return (
-            not self.is_message
-            and not has_other_shape(self.kafka, self.ottla)
-            and not READ_ONLY.fullmatch(self.step["api"])
-        )
+        """Whether the two clusters may have different states after this difference."""
+        if self.is_message or has_other_shape(self.kafka, self.ottla):
+            return False
+        return not READ_ONLY.fullmatch(self.step["api"])
 
     @property
     def entry(self):
-        """The words of the entry in docs/using/differences.md that describes this difference, or
-        None.
-        """
-        return next(
-            (
-                words
-                for words, name, applies in ACCEPTED
-                if re.fullmatch(name, self.name) and applies(self)
-            ),
-            None,
-        )
+        """The quote from docs/using/differences.md that describes this difference, or None."""
+        for rule in ACCEPTED:
+            if re.fullmatch(rule.name, self.name) and rule.condition(self):
+                return rule.quote
+        return None
 
     def __str__(self):
-        kafka, ottla = self.kafka, self.ottla
-        if isinstance(kafka, list) and isinstance(ottla, list):
-            kafka, ottla = (
-                f"{len(own)} entries, with {[item for item in own if item not in other]}"
-                for own, other in ((kafka, ottla), (ottla, kafka))
-            )
+        kafka = self.kafka
+        ottla = self.ottla
+        if are_lists(kafka, ottla):
+            kafka = summarize(self.kafka, other=self.ottla)
+            ottla = summarize(self.ottla, other=self.kafka)
         return (
             f"step {self.step['n']}, {self.path}: Apache Kafka has {kafka!r:.400}, Ottla"
             f" {ottla!r:.400}"
         )
 
 
+def summarize(entries, other):
+    """Describes a list by its length and by the entries that the other list lacks."""
+    return f"{len(entries)} entries, with {[entry for entry in entries if entry not in other]}"
+
+
 def differences(config, steps, kafka, ottla):
     """Compares the answers to one of `steps`."""
-    return [
-        Difference(config, steps, step, ottla.get(number), *found)
-        for step in steps
-        if (number := str(step["n"])) in kafka | ottla
-        for found in _compare(
-            step["api"], kafka.get(number, "waiting"), ottla.get(number, "waiting")
-        )
-    ]
+    found = []
+    for step in steps:
+        number = str(step["n"])
+        if number not in kafka and number not in ottla:
+            continue
+
+        kafka_response = kafka.get(number, "waiting")
+        ottla_response = ottla.get(number, "waiting")
+        for path, in_kafka, in_ottla in _compare(step["api"], kafka_response, ottla_response):
+            found.append(
+                Difference(config, steps, step, ottla.get(number), path, in_kafka, in_ottla)
+            )
+    return found
 
 
 def _compare(path, kafka, ottla):
+    """Yields the path and both values of each innermost field that differs."""
     if kafka == ottla:
         return
+
     if isinstance(kafka, dict) and isinstance(ottla, dict) and kafka.keys() == ottla.keys():
         # Another error code explains the differences in the other fields.
-        for key in ["ErrorCode"] if kafka.get("ErrorCode") != ottla.get("ErrorCode") else kafka:
-            yield from _compare(f"{path}.{key}", kafka[key], ottla[key])
-    elif (
-        isinstance(kafka, list)
-        and isinstance(ottla, list)
-        and len(kafka) == len(ottla)
-        and not has_other_shape(kafka, ottla)
-    ):
-        for pair in zip(kafka, ottla, strict=True):
-            yield from _compare(path, *pair)
-    elif (
-        isinstance(kafka, list)
-        and isinstance(ottla, list)
-        and len(kafka) > len(ottla) == len(once := distinct(kafka))
-    ):
-        yield path, kafka, once
-        yield from _compare(path, once, ottla)
+        has_other_error = kafka.get("ErrorCode") != ottla.get("ErrorCode")
+        names = ["ErrorCode"] if has_other_error else kafka.keys()
+        for name in names:
+            yield from _compare(f"{path}.{name}", kafka[name], ottla[name])
+    elif are_lists(kafka, ottla):
+        yield from _compare_lists(path, kafka, ottla)
     else:
         yield path, kafka, ottla
 
 
-def is_placement(difference):
-    """Returns whether the coordinators have divided the work differently among several members,
-    which depends on the hashes of ids.
-    """
-    steps = difference.steps
-    if difference.path in ("JoinGroup.Leader", "JoinGroup.Members"):
-        return any(
-            step["api"] == "LeaveGroup" or step["api"] == "ConsumerGroupHeartbeat" for step in steps
-        )
-    return has_several_members(steps) and bool(
-        re.search(
-            r"Assignment\.(Topic|Assigned)Partitions|(Active|Standby)(Tasks|Partitions)",
-            difference.path,
-        )
-    )
+def _compare_lists(path, kafka, ottla):
+    if len(kafka) == len(ottla) and not has_other_shape(kafka, ottla):
+        for kafka_entry, ottla_entry in zip(kafka, ottla, strict=True):
+            yield from _compare(path, kafka_entry, ottla_entry)
+        return
+
+    # If only Apache Kafka repeats entries, the repetition is one difference, and the remaining
+    # entries can still be compared.
+    without_repeats = distinct(kafka)
+    if len(kafka) > len(ottla) and len(without_repeats) == len(ottla):
+        yield path, kafka, without_repeats
+        yield from _compare(path, without_repeats, ottla)
+    else:
+        yield path, kafka, ottla
 
 
-def has_several_members(steps):
-    return (
-        len(
-            {
-                step["request"]["MemberId"] or step["n"]
-                for step in steps
-                if re.search("GroupHeartbeat|JoinGroup", step["api"])
-            }
-        )
-        > 1
-    )
+def are_lists(kafka, ottla):
+    return isinstance(kafka, list) and isinstance(ottla, list)
 
 
 def distinct(entries):
     return [entry for index, entry in enumerate(entries) if entry not in entries[:index]]
 
 
-def repeats(value):
-    """Returns whether a list in a request has the same entry, topic or resource twice."""
-    if isinstance(value, list):
-        keys = [
-            [item[key] for key in NAMES if key in item] or item if isinstance(item, dict) else item
-            for item in value
-        ]
-        return distinct(keys) != keys or any(map(repeats, value))
-    return isinstance(value, dict) and any(map(repeats, value.values()))
+def has_other_shape(kafka, ottla):
+    """Returns whether two lists have the same results in a different number of structs.
 
-
-def results(value, context=()):
-    """Returns the set of innermost entries of a response, each with the other fields of the entries
-    that contain it.
+    For example, one lists a topic twice with one partition each, and the other lists it once with
+    both partitions.
     """
-    if isinstance(value, list):
-        return {result for entry in value for result in results(entry, context)}
-    key = (
-        next(
-            (
-                key
-                for key in value
-                if re.search("Partition|Topic", key) and isinstance(value[key], list)
-            ),
-            None,
-        )
-        if isinstance(value, dict)
-        else None
-    )
-    fields = repr(
-        {name: inner for name, inner in value.items() if name != key and "Message" not in name}
-        if isinstance(value, dict)
-        else value
-    )
     return (
-        results(value[key], (*context, fields))
-        if key and (value[key] or len(value) <= 2)
-        else {(*context, fields)}
+        isinstance(kafka, list)
+        and count_structs(kafka) != count_structs(ottla)
+        and flatten(kafka) == flatten(ottla)
     )
 
 
 def count_structs(value):
+    """Counts the structs at any depth. Each begins with `{'` in the printed value."""
     return str(value).count("{'")
 
 
-def has_other_shape(kafka, ottla):
-    """Returns whether two lists have the same results in a different number of structs."""
-    return (
-        isinstance(kafka, list)
-        and count_structs(kafka) != count_structs(ottla)
-        and results(kafka) == results(ottla)
-    )
-
-
-def is_regrouped(found):
-    is_irregular = has_repeats(found) or request_has(r"Partition\w*': \[\]")(found)
-    return is_irregular and has_other_shape(found.kafka, found.ottla)
-
-
-def has_repeats(found):
-    return repeats(found.step["request"])
-
-
-def is_superseded(found):
-    sender = found.step["api"], found.step["request"]["MemberId"]
-    return any(
-        step["n"] > found.step["n"] and (step["api"], step["request"].get("MemberId")) == sender
-        for step in found.steps
-    )
-
-
-def has_two_assignors(found):
-    return {"range", "uniform"} <= {step["request"].get("ServerAssignor") for step in found.steps}
-
-
-def is_deletion_offset(found):
-    return 0 <= found.kafka < found.ottla and after(
-        f"'producer'.*DeleteRecords.*'Offset': ({found.ottla}|-1)"
-    )(found)
-
-
-def has_reversed_batch(steps):
-    return any(
-        int(first) > int(last)
-        for first, last in re.findall(r"'FirstOffset': (-?\d+), 'LastOffset': (-?\d+)", str(steps))
-    )
-
-
-def follows_rejected_commit(found):
-    too_large = "text|mm" if "offset.metadata.max.bytes" in str(found.config) else "mm"
-    return (
-        found.kafka in (69, "Dead")
-        or isinstance(found.kafka, list)
-        and len(found.kafka) < len(found.ottla)
-    ) and after(f"'CommittedMetadata': '({too_large})")(found)
-
-
-def follows_static_downgrade(found):
-    """Returns whether a classic member may have replaced a static member of a consumer group that
-    has other members.
+def flatten(value, parents=()):
+    """Returns the set of innermost entries of a response. Each is a tuple with the printed fields
+    of the enclosing structs, followed by its own. Error messages are left out.
     """
-    return has_several_members(found.steps) and after(
-        "'InstanceId': 'static'.*'MemberId': '', 'GroupInstanceId': 'static', 'ProtocolType'"
-    )(found)
+    if isinstance(value, list):
+        return {leaf for entry in value for leaf in flatten(entry, parents)}
+    if not isinstance(value, dict):
+        return {(*parents, repr(value))}
+
+    list_name = nested_list_name(value)
+    own_fields = {
+        name: inner for name, inner in value.items() if name != list_name and "Message" not in name
+    }
+    lineage = (*parents, repr(own_fields))
+    if list_name is None:
+        return {lineage}
+
+    # A struct with an empty list is a result only if it has more fields than a name and that list.
+    if not value[list_name] and len(value) > 2:
+        return {lineage}
+    return flatten(value[list_name], lineage)
 
 
-def joins_without_change(found):
-    request = found.step["request"]
-    return request["MemberEpoch"] == 0 and (
-        not request["SubscribedTopicNames"] or request["InstanceId"]
-    )
+def nested_list_name(struct):
+    """Returns the name of the first field that lists topics or partitions, or None."""
+    for name, value in struct.items():
+        if re.search("Partition|Topic", name) and isinstance(value, list):
+            return name
+    return None
 
 
-def follows_unknown_join(found):
-    """Returns whether a JoinGroup with a member id may have reached this consumer or streams group
-    directly after its last member has left.
+def is_placement(difference):
+    """Returns whether the coordinators have divided the work differently among several members,
+    which depends on the hashes of ids.
     """
-    has_left = {}
-    for step in found.steps[:-1]:
-        api, request = step["api"], step["request"]
-        group = request.get("GroupId")
-        if api.endswith("GroupHeartbeat") and request["MemberEpoch"] == 0:
-            has_left[group] = False
-        elif group in has_left and (
-            api == "LeaveGroup" or api.endswith("GroupHeartbeat") and request["MemberEpoch"] < 0
-        ):
-            has_left[group] = True
-        elif (
-            api == "JoinGroup"
-            and request["MemberId"]
-            and has_left.get(group)
-            and group in f"{found.step}{found.response}"
-        ):
-            # Kafka can lack offsets, but Ottla must not.
-            return "Committed" not in found.path or found.kafka == -1
-    return False
+    if difference.path in ("JoinGroup.Leader", "JoinGroup.Members"):
+        apis = ("LeaveGroup", "ConsumerGroupHeartbeat")
+        return any(step["api"] in apis for step in difference.steps)
+
+    assignment = r"Assignment\.(Topic|Assigned)Partitions|(Active|Standby)(Tasks|Partitions)"
+    return has_several_members(difference.steps) and bool(re.search(assignment, difference.path))
 
 
-def response_has(pattern):
-    return lambda found: re.search(pattern, str(found.response))
+def has_several_members(steps):
+    members = set()
+    for step in steps:
+        if re.search("GroupHeartbeat|JoinGroup", step["api"]):
+            # Each request without a member id can create another member.
+            members.add(step["request"]["MemberId"] or step["n"])
+    return len(members) > 1
+
+
+def has_repeats(value):
+    """Returns whether a list in a request has the same entry, topic or resource twice."""
+    if isinstance(value, dict):
+        return any(map(has_repeats, value.values()))
+    if not isinstance(value, list):
+        return False
+
+    identities = [identity(entry) for entry in value]
+    return distinct(identities) != identities or any(map(has_repeats, value))
+
+
+def identity(entry):
+    """Returns the identifying fields of an entry, or the whole entry if it has none."""
+    if not isinstance(entry, dict):
+        return entry
+    return [entry[name] for name in IDENTIFYING_FIELDS if name in entry] or entry
+
+
+# The following functions build conditions, which are predicates of a Difference. A `pattern` is a
+# regular expression for the printed form of a message, such as `{'MaxBytes': -1, 'Topics': []}`.
 
 
 def request_has(pattern):
-    return lambda found: re.search(pattern, str(found.step["request"]))
+    return lambda difference: re.search(pattern, str(difference.step["request"]))
 
 
-def after(pattern):
-    return lambda found: re.search(
-        pattern, str([step for step in found.steps if step["n"] < found.step["n"]])
-    )
+def response_has(pattern):
+    return lambda difference: re.search(pattern, str(difference.response))
 
 
-def both(first, second):
-    return lambda found: first(found) and second(found)
+def steps_have(pattern):
+    return lambda difference: re.search(pattern, str(difference.steps))
 
 
-def always(_):
+def earlier_steps_have(pattern):
+    return lambda difference: re.search(pattern, print_earlier_steps(difference))
+
+
+def print_earlier_steps(difference):
+    return str([step for step in difference.steps if step["n"] < difference.step["n"]])
+
+
+def config_has(setting):
+    return lambda difference: setting in str(difference.config)
+
+
+def ottla_answers(error_code):
+    return lambda difference: difference.ottla["ErrorCode"] == error_code
+
+
+def all_of(*conditions):
+    return lambda difference: all(condition(difference) for condition in conditions)
+
+
+def any_of(*conditions):
+    return lambda difference: any(condition(difference) for condition in conditions)
+
+
+# The following functions are conditions.
+
+
+def always(_difference):
     return True
 
 
-# The accepted differences: words of the entry in docs/using/differences.md, a pattern for
-# Difference.name, and a further condition.
+def request_has_repeats(difference):
+    return has_repeats(difference.step["request"])
+
+
+def has_repeated_protocol(difference):
+    return any(has_repeats(step["request"].get("Protocols")) for step in difference.steps)
+
+
+def is_regrouped(difference):
+    """Returns whether the brokers only group the results of an irregular request differently."""
+    is_irregular = any_of(request_has_repeats, request_has(r"Partition\w*': \[\]"))
+    return is_irregular(difference) and has_other_shape(difference.kafka, difference.ottla)
+
+
+def is_superseded(difference):
+    """Returns whether the member has sent another request of the same API after this one."""
+    member_id = difference.step["request"]["MemberId"]
+    later_steps = [step for step in difference.steps if step["n"] > difference.step["n"]]
+    return any(
+        step["api"] == difference.step["api"] and step["request"].get("MemberId") == member_id
+        for step in later_steps
+    )
+
+
+def has_two_assignors(difference):
+    assignors = {step["request"].get("ServerAssignor") for step in difference.steps}
+    return "range" in assignors and "uniform" in assignors
+
+
+def is_prefix_in_kafka(difference):
+    return difference.kafka == difference.ottla[: len(difference.kafka)]
+
+
+def is_log_start_offset(difference):
+    """Returns whether Ottla has raised the last stable offset to the log start offset."""
+    offset = difference.ottla
+    both_offsets = f"'LastStableOffset': {offset}, 'LogStartOffset': {offset},"
+    return 0 <= difference.kafka < offset and both_offsets in str(difference.response)
+
+
+def is_deletion_offset(difference):
+    """Returns whether Ottla has raised an offset to that of a DeleteRecords request, which followed
+    a batch with a producer id. The offset -1 deletes up to the high watermark.
+    """
+    deletion = f"'producer'.*DeleteRecords.*'Offset': ({difference.ottla}|-1)"
+    is_raised = 0 <= difference.kafka < difference.ottla
+    return is_raised and re.search(deletion, print_earlier_steps(difference))
+
+
+def has_reversed_batch(difference):
+    ranges = re.findall(r"'FirstOffset': (-?\d+), 'LastOffset': (-?\d+)", str(difference.steps))
+    return any(int(first) > int(last) for first, last in ranges)
+
+
+def has_transaction_version_0(difference):
+    format_options = difference.config.get("format", ())
+    return "transaction.version=0" in format_options or "3.9" in format_options
+
+
+def lacks_share_state_topic(difference):
+    """Returns whether the replication factor of the topic is unset, and so has its default."""
+    settings = difference.config.get("settings", {})
+    return settings.get("share.coordinator.state.topic.replication.factor", 1) is None
+
+
+def is_rejected_upgrade(difference):
+    """Returns whether the size limit may have stopped the upgrade of a classic group."""
+    return (
+        difference.kafka["ErrorCode"] == Error.REBALANCE_IN_PROGRESS
+        and difference.steps[-1]["api"] == "ConsumerGroupHeartbeat"
+        and "group.consumer.max.size" in str(difference.config)
+    )
+
+
+def follows_rejected_commit(difference):
+    """Returns whether only Ottla has a group, after a commit whose metadata was too large."""
+    kafka = difference.kafka
+    is_unknown = kafka in (Error.GROUP_ID_NOT_FOUND, "Dead")
+    if not is_unknown:
+        is_unlisted = isinstance(kafka, list) and len(kafka) < len(difference.ottla)
+        if not is_unlisted:
+            return False
+
+    # The metadata in fields.py is "text", or a run of "m" that exceeds the default limit.
+    has_own_limit = "offset.metadata.max.bytes" in str(difference.config)
+    too_large = "text|mm" if has_own_limit else "mm"
+    return re.search(f"'CommittedMetadata': '({too_large})", print_earlier_steps(difference))
+
+
+def follows_static_downgrade(difference):
+    """Returns whether a classic member may have replaced a static member of a consumer group that
+    has other members.
+    """
+    static_heartbeat = "'InstanceId': 'static'"
+    classic_join = "'MemberId': '', 'GroupInstanceId': 'static', 'ProtocolType'"
+    is_replaced = earlier_steps_have(f"{static_heartbeat}.*{classic_join}")
+    return has_several_members(difference.steps) and is_replaced(difference)
+
+
+def joins_without_change(difference):
+    """Returns whether the request is the join of a static member, or of one without topics."""
+    request = difference.step["request"]
+    is_join = request["MemberEpoch"] == 0
+    return is_join and (not request["SubscribedTopicNames"] or request["InstanceId"])
+
+
+def follows_unknown_join(difference):
+    """Returns whether a JoinGroup with a member id may have reached this consumer or streams group
+    directly after its last member has left.
+    """
+    # For each group that a member has joined by a heartbeat: whether a member has left since then.
+    has_left = {}
+    step_and_response = f"{difference.step}{difference.response}"
+
+    for step in difference.steps[:-1]:
+        api = step["api"]
+        request = step["request"]
+        group = request.get("GroupId")
+        is_heartbeat = api.endswith("GroupHeartbeat")
+        is_leave = api == "LeaveGroup" or (is_heartbeat and request["MemberEpoch"] < 0)
+        is_join_with_id = api == "JoinGroup" and request["MemberId"]
+
+        if is_heartbeat and request["MemberEpoch"] == 0:
+            has_left[group] = False
+        elif is_leave and group in has_left:
+            has_left[group] = True
+        elif is_join_with_id and has_left.get(group) and group in step_and_response:
+            # Kafka can lack offsets, but Ottla must not.
+            return "Committed" not in difference.path or difference.kafka == -1
+    return False
+
+
+class Rule(NamedTuple):
+    """An accepted kind of difference."""
+
+    quote: str  # words of its entry in docs/using/differences.md
+    name: str  # a regular expression for Difference.name
+    condition: Callable = always
+
+
+# The end of a name if Apache Kafka fails with an internal error and Ottla succeeds.
+ONLY_KAFKA_FAILS = f"{Error.UNKNOWN_SERVER_ERROR}_{Error.NONE}"
+
+
+def only_one_returns(error_code):
+    """Returns the end of a name if either broker returns this error and the other one succeeds."""
+    return f"({error_code}_{Error.NONE}|{Error.NONE}_{error_code})"
+
+
+# The first rule that matches applies.
 ACCEPTED = [
-    ("Produce without records", r"Produce_timeout_value", request_has("'Records': None")),
-    (
-        "Rejected batches always have an error message",
-        r"Produce\..*\.ErrorMessage_null_value",
-        always,
+    Rule(
+        quote="Produce without records",
+        name=r"Produce_timeout_value",
+        condition=request_has("'Records': None"),
     ),
-    ("repeats an entry, or has a topic without partitions", ".*", is_regrouped),
-    (
-        "Kafka never answers AlterConfigs or WriteTxnMarkers with a repeated entry",
-        "(AlterConfigs|WriteTxnMarkers)_timeout_value",
-        has_repeats,
+    Rule(
+        quote="Rejected batches always have an error message",
+        name=r"Produce\..*\.ErrorMessage_null_value",
     ),
-    (
-        "DescribeShareGroupOffsets for an unknown partition",
-        "DescribeShareGroupOffsets_timeout_value",
-        request_has(r"'Partitions': \[(-1|0, 9|0, 1)"),
+    Rule(
+        quote="repeats an entry, or has a topic without partitions",
+        name=".*",
+        condition=is_regrouped,
     ),
-    (
-        "repeats a waiting JoinGroup or SyncGroup",
-        "(Join|Sync)Group_waiting_value",
-        lambda found: found.ottla["ErrorCode"] == 27 and is_superseded(found),
+    Rule(
+        quote="Kafka never answers AlterConfigs or WriteTxnMarkers with a repeated entry",
+        name="(AlterConfigs|WriteTxnMarkers)_timeout_value",
+        condition=request_has_repeats,
     ),
-    (
-        "leaves the group while its SyncGroup waits",
-        "SyncGroup_waiting_value",
-        lambda found: found.ottla["ErrorCode"] == 25 and "LeaveGroup" in str(found.steps),
+    Rule(
+        quote="DescribeShareGroupOffsets for an unknown partition",
+        name="DescribeShareGroupOffsets_timeout_value",
+        condition=request_has(r"'Partitions': \[(-1|0, 9|0, 1)"),
     ),
-    (
-        "assigns the partitions without an owner",
-        r"ConsumerGroupHeartbeat\.(MemberEpoch|Assignment.*)_\w+_value",
-        both(after("JoinGroup"), joins_without_change),
+    Rule(
+        quote="repeats a waiting JoinGroup or SyncGroup",
+        name="(Join|Sync)Group_waiting_value",
+        condition=all_of(ottla_answers(Error.REBALANCE_IN_PROGRESS), is_superseded),
     ),
-    (
-        "an acknowledgement from before the start offset",
-        r"Share(Fetch|Acknowledge)\.ErrorCode_-1_0",
-        response_has("ErrorCode': (121|42),"),
+    Rule(
+        quote="leaves the group while its SyncGroup waits",
+        name="SyncGroup_waiting_value",
+        condition=all_of(ottla_answers(Error.UNKNOWN_MEMBER_ID), steps_have("LeaveGroup")),
     ),
-    (
-        "ShareFetch with a negative size",
-        r"ShareFetch\.Responses(_|.*Records|.*\.Error).*",
-        request_has("'MaxBytes': -1"),
+    Rule(
+        quote="assigns the partitions without an owner",
+        name=r"ConsumerGroupHeartbeat\.(MemberEpoch|Assignment.*)_\w+_value",
+        condition=all_of(earlier_steps_have("JoinGroup"), joins_without_change),
     ),
-    (
-        "A rejected upgrade leaves",
-        r"JoinGroup_value_(waiting|timeout)",
-        lambda found: (
-            found.kafka["ErrorCode"] == 27
-            and found.steps[-1]["api"] == "ConsumerGroupHeartbeat"
-            and "group.consumer.max.size" in str(found.config)
+    Rule(
+        quote="an acknowledgement from before the start offset",
+        name=r"Share(Fetch|Acknowledge)\.ErrorCode_" + ONLY_KAFKA_FAILS,
+        condition=response_has(
+            f"ErrorCode': ({Error.INVALID_RECORD_STATE}|{Error.INVALID_REQUEST}),"
         ),
     ),
-    (
-        "where a Fetch response ends",
-        r"Fetch\..*Records_value_value",
-        both(
-            lambda found: found.kafka == found.ottla[: len(found.kafka)], after("WriteTxnMarkers")
+    Rule(
+        quote="ShareFetch with a negative size",
+        name=r"ShareFetch\.Responses(_|.*Records|.*\.Error).*",
+        condition=request_has("'MaxBytes': -1"),
+    ),
+    Rule(
+        quote="A rejected upgrade leaves",
+        name=r"JoinGroup_value_(waiting|timeout)",
+        condition=is_rejected_upgrade,
+    ),
+    Rule(
+        quote="where a Fetch response ends",
+        name=r"Fetch\..*Records_value_value",
+        condition=all_of(is_prefix_in_kafka, earlier_steps_have("WriteTxnMarkers")),
+    ),
+    Rule(
+        quote="gets its assignment again",
+        name=r"StreamsGroupHeartbeat\.\w+Tasks_null_(value|empty)",
+        condition=request_has(r"'ActiveTasks': \["),
+    ),
+    Rule(
+        quote="AlterShareGroupOffsets starts a new group epoch",
+        name=r".*ShareGroup.*Epoch_value_value",
+        condition=earlier_steps_have("AlterShareGroupOffsets"),
+    ),
+    Rule(
+        quote="AlterShareGroupOffsets starts a new group epoch",
+        name=r".*ShareGroup.*_" + only_one_returns(Error.FENCED_STATE_EPOCH),
+        condition=steps_have("AlterShareGroupOffsets"),
+    ),
+    Rule(
+        quote="AlterShareGroupOffsets starts a new group epoch",
+        name=r"ReadShareGroupState\w*\.Results(\.Partitions)?_value_value",
+        condition=all_of(request_has_repeats, earlier_steps_have("AlterShareGroupOffsets")),
+    ),
+    Rule(
+        quote="JoinGroup with the same protocol twice",
+        name=(
+            r"(Join|Leave)Group(\.ErrorCode_"
+            rf"({Error.INCONSISTENT_GROUP_PROTOCOL}|{Error.UNKNOWN_SERVER_ERROR})_\d+"
+            r"|_value_waiting|_waiting_value)"
+        ),
+        condition=has_repeated_protocol,
+    ),
+    Rule(
+        quote="the order of failed partitions in Fetch responses",
+        name="Fetch.Responses_value_value",
+        condition=lambda difference: has_other_shape(difference.kafka, difference.ottla),
+    ),
+    Rule(
+        quote="an unauthorized DescribeUserScramCredentials for all users",
+        name="DescribeUserScramCredentials_timeout_value",
+        condition=request_has("'Users': None"),
+    ),
+    Rule(
+        quote="JoinGroup with an unknown member id",
+        name=r"(\w*Group\w*|\w*Offset(Commit|Fetch|Delete))\..*",
+        condition=follows_unknown_join,
+    ),
+    Rule(
+        quote="never below the log start offset",
+        name=r"Fetch\..*LastStableOffset_value_value",
+        condition=is_log_start_offset,
+    ),
+    Rule(
+        quote="never below the log start offset",
+        name=r"ListOffsets\..*Offset_value_value",
+        condition=all_of(request_has("'IsolationLevel': 1"), is_deletion_offset),
+    ),
+    Rule(
+        quote="and those without a timestamp",
+        name=r"ListOffsets\..*_value_value",
+        condition=all_of(
+            request_has(f"'Timestamp': {Timestamp.MAX}"), earlier_steps_have("'timestamp': -")
         ),
     ),
-    (
-        "gets its assignment again",
-        r"StreamsGroupHeartbeat\.\w+Tasks_null_(value|empty)",
-        request_has(r"'ActiveTasks': \["),
+    Rule(
+        quote="with UNKNOWN_SERVER_ERROR because of an exception",
+        name=rf"ShareFetch\.ErrorCode_\d+_{Error.INVALID_REQUEST}",
+        condition=request_has("'ShareAcquireMode': 2"),
     ),
-    (
-        "AlterShareGroupOffsets starts a new group epoch",
-        r".*ShareGroup.*Epoch_value_value",
-        after("AlterShareGroupOffsets"),
+    Rule(
+        quote="Many error messages and the documentation of settings have other words",
+        name=r".*(ErrorMessage|StatusDetail|Documentation)_value_value",
     ),
-    (
-        "AlterShareGroupOffsets starts a new group epoch",
-        r".*ShareGroup.*_(124_0|0_124)",
-        lambda found: "AlterShareGroupOffsets" in str(found.steps),
+    Rule(
+        quote="Many error messages and the documentation of settings have other words",
+        name=r".*Documentation_null_value",
+        condition=request_has("throttled"),
     ),
-    (
-        "AlterShareGroupOffsets starts a new group epoch",
-        r"ReadShareGroupState\w*\.Results(\.Partitions)?_value_value",
-        both(has_repeats, after("AlterShareGroupOffsets")),
+    Rule(
+        quote="A fetch session returns UNKNOWN_TOPIC_ID",
+        name=(
+            r"(Share)?Fetch\..*ErrorCode_"
+            f"({Error.UNKNOWN_TOPIC_OR_PARTITION}|{Error.INCONSISTENT_TOPIC_ID})"
+            f"_{Error.UNKNOWN_TOPIC_ID}"
+        ),
+        condition=earlier_steps_have("Fetch.*DeleteTopics"),
     ),
-    (
-        "JoinGroup with the same protocol twice",
-        r"(Join|Leave)Group(\.ErrorCode_(23|-1)_\d+|_value_waiting|_waiting_value)",
-        lambda found: any(repeats(step["request"].get("Protocols")) for step in found.steps),
+    Rule(
+        quote="A denied change of a broker config has an error message",
+        name=r"\w*AlterConfigs\..*ErrorMessage_null_value",
+        condition=lambda difference: difference.ottla == "Cluster authorization failed.",
     ),
-    (
-        "the order of failed partitions in Fetch responses",
-        "Fetch.Responses_value_value",
-        lambda found: has_other_shape(found.kafka, found.ottla),
+    Rule(
+        quote="with UNKNOWN_SERVER_ERROR because of an exception",
+        name=rf".*ErrorCode_{Error.UNKNOWN_SERVER_ERROR}_[1-9]\d*",
     ),
-    (
-        "an unauthorized DescribeUserScramCredentials for all users",
-        "DescribeUserScramCredentials_timeout_value",
-        request_has("'Users': None"),
+    Rule(
+        quote="with UNKNOWN_SERVER_ERROR because of an exception",
+        name="DescribeTopicPartitions.NextCursor_null_value",
+        condition=request_has("'Name': ''"),
     ),
-    (
-        "JoinGroup with an unknown member id",
-        r"(\w*Group\w*|\w*Offset(Commit|Fetch|Delete))\..*",
-        follows_unknown_join,
+    Rule(
+        quote="If the request only reads",
+        name=rf"({READ_ONLY.pattern}|Fetch|Metadata)\..*ErrorCode_" + ONLY_KAFKA_FAILS,
     ),
-    (
-        "never below the log start offset",
-        r"Fetch\..*LastStableOffset_value_value",
-        lambda found: (
-            0 <= found.kafka < found.ottla
-            and f"'LastStableOffset': {found.ottla}, 'LogStartOffset': {found.ottla},"
-            in str(found.response)
+    Rule(
+        quote="If the request only reads",
+        name=r"Fetch\..*Records_value_empty",
+        condition=request_has("MaxBytes': -1"),
+    ),
+    Rule(
+        quote="the other resources of a config change with an unknown operation",
+        name=r"IncrementalAlterConfigs\..*_" + ONLY_KAFKA_FAILS,
+        condition=request_has("'ConfigOperation': 4"),
+    ),
+    Rule(
+        quote="a batch with a negative timestamp",
+        name=r"Produce\..*ErrorCode_" + ONLY_KAFKA_FAILS,
+        condition=request_has("'timestamp': -5"),
+    ),
+    Rule(
+        quote="Produce with offset deltas that are not consecutive",
+        name=r"Produce\..*ErrorCode_" + ONLY_KAFKA_FAILS,
+        condition=request_has("'defect': 'offsets'"),
+    ),
+    Rule(
+        quote="share requests with an unknown topic id or a repeated entry",
+        name=r"Share(Fetch|Acknowledge)\.ErrorCode_" + ONLY_KAFKA_FAILS,
+        condition=any_of(
+            request_has_repeats,
+            all_of(config_has("super.users"), request_has(r"'TopicId': '(?!<id \$[ab]>)")),
         ),
     ),
-    (
-        "never below the log start offset",
-        r"ListOffsets\..*Offset_value_value",
-        both(request_has("'IsolationLevel': 1"), is_deletion_offset),
-    ),
-    (
-        "and those without a timestamp",
-        r"ListOffsets\..*_value_value",
-        both(request_has("'Timestamp': -3"), after("'timestamp': -")),
-    ),
-    (
-        "with UNKNOWN_SERVER_ERROR because of an exception",
-        r"ShareFetch\.ErrorCode_\d+_42",
-        request_has("'ShareAcquireMode': 2"),
-    ),
-    (
-        "Many error messages and the documentation of settings have other words",
-        r".*(ErrorMessage|StatusDetail|Documentation)_value_value",
-        always,
-    ),
-    (
-        "Many error messages and the documentation of settings have other words",
-        r".*Documentation_null_value",
-        request_has("throttled"),
-    ),
-    (
-        "A fetch session returns UNKNOWN_TOPIC_ID",
-        r"(Share)?Fetch\..*ErrorCode_(3|103)_100",
-        after("Fetch.*DeleteTopics"),
-    ),
-    (
-        "A denied change of a broker config has an error message",
-        r"\w*AlterConfigs\..*ErrorMessage_null_value",
-        lambda found: found.ottla == "Cluster authorization failed.",
-    ),
-    ("with UNKNOWN_SERVER_ERROR because of an exception", r".*ErrorCode_-1_[1-9]\d*", always),
-    (
-        "with UNKNOWN_SERVER_ERROR because of an exception",
-        "DescribeTopicPartitions.NextCursor_null_value",
-        request_has("'Name': ''"),
-    ),
-    (
-        "If the request only reads",
-        rf"({READ_ONLY.pattern}|Fetch|Metadata)\..*ErrorCode_-1_0",
-        always,
-    ),
-    ("If the request only reads", r"Fetch\..*Records_value_empty", request_has("MaxBytes': -1")),
-    (
-        "the other resources of a config change with an unknown operation",
-        r"IncrementalAlterConfigs\..*_-1_0",
-        request_has("'ConfigOperation': 4"),
-    ),
-    (
-        "a batch with a negative timestamp",
-        r"Produce\..*ErrorCode_-1_0",
-        request_has("'timestamp': -5"),
-    ),
-    (
-        "Produce with offset deltas that are not consecutive",
-        r"Produce\..*ErrorCode_-1_0",
-        request_has("'defect': 'offsets'"),
-    ),
-    (
-        "share requests with an unknown topic id or a repeated entry",
-        r"Share(Fetch|Acknowledge)\.ErrorCode_-1_0",
-        lambda found: (
-            has_repeats(found)
-            or "super.users" in str(found.config)
-            and request_has(r"'TopicId': '(?!<id \$[ab]>)")(found)
-        ),
-    ),
-    (
-        "a streams member with an endpoint whose topics are missing",
-        r"StreamsGroupHeartbeat\.ErrorCode_-1_0",
-        both(
-            lambda found: "'UserEndpoint': {" in str(found.steps),
+    Rule(
+        quote="a streams member with an endpoint whose topics are missing",
+        name=r"StreamsGroupHeartbeat\.ErrorCode_" + ONLY_KAFKA_FAILS,
+        condition=all_of(
+            steps_have(r"'UserEndpoint': \{"),
             response_has("'StatusCode': [123]"),
         ),
     ),
-    ("or with a repeated entry", r"StreamsGroupHeartbeat\.ErrorCode_-1_0", has_repeats),
-    (
-        "the other partitions of AlterShareGroupOffsets",
-        r"AlterShareGroupOffsets\.ErrorCode_-1_0",
-        request_has("'PartitionIndex': -1"),
+    Rule(
+        quote="or with a repeated entry",
+        name=r"StreamsGroupHeartbeat\.ErrorCode_" + ONLY_KAFKA_FAILS,
+        condition=request_has_repeats,
     ),
-    (
-        "joins again with another instance id",
-        r"\w+\.Groups\.GroupState_value_value",
-        both(
-            lambda found: (found.kafka, found.ottla) == ("Stable", "Reconciling"),
-            after("'InstanceId': 'other'"),
+    Rule(
+        quote="the other partitions of AlterShareGroupOffsets",
+        name=r"AlterShareGroupOffsets\.ErrorCode_" + ONLY_KAFKA_FAILS,
+        condition=request_has("'PartitionIndex': -1"),
+    ),
+    Rule(
+        quote="joins again with another instance id",
+        name=r"\w+\.Groups\.GroupState_value_value",
+        condition=all_of(
+            lambda difference: (difference.kafka, difference.ottla) == ("Stable", "Reconciling"),
+            earlier_steps_have("'InstanceId': 'other'"),
         ),
     ),
-    (
-        "If the request only reads",
-        r"Metadata\.(Brokers_empty|ClusterId_null|ControllerId_value)_value",
-        request_has(r"'0x0{32}', 'Name': None"),
+    Rule(
+        quote="If the request only reads",
+        name=r"Metadata\.(Brokers_empty|ClusterId_null|ControllerId_value)_value",
+        condition=request_has(r"'0x0{32}', 'Name': None"),
     ),
-    (
-        "share state with a batch that ends before its start",
-        r"WriteShareGroupState\..*_-1_0",
-        lambda found: has_reversed_batch(found.steps),
+    Rule(
+        quote="share state with a batch that ends before its start",
+        name=r"WriteShareGroupState\..*_" + ONLY_KAFKA_FAILS,
+        condition=has_reversed_batch,
     ),
-    (
-        "Ottla validates the topology first",
-        r"StreamsGroupHeartbeat\.ErrorCode_\d+_130",
-        lambda found: request_has(r"'Epoch': -1|'SourceTopics': \[5")(found) or has_repeats(found),
+    Rule(
+        quote="Ottla validates the topology first",
+        name=rf"StreamsGroupHeartbeat\.ErrorCode_\d+_{Error.STREAMS_INVALID_TOPOLOGY}",
+        condition=any_of(request_has(r"'Epoch': -1|'SourceTopics': \[5"), request_has_repeats),
     ),
-    (
-        "ShareFetch with a batch size of 0",
-        r"ShareFetch\..*AcquiredRecords_value_value",
-        request_has("'BatchSize': 0"),
+    Rule(
+        quote="ShareFetch with a batch size of 0",
+        name=r"ShareFetch\..*AcquiredRecords_value_value",
+        condition=request_has("'BatchSize': 0"),
     ),
-    (
-        "the group of a rejected first commit",
-        r"DescribeGroups\.Groups\.(ErrorCode_69_0|GroupState_value_value)|ListGroups\.Groups_\w+_value",
-        follows_rejected_commit,
+    Rule(
+        quote="the group of a rejected first commit",
+        name=(
+            rf"DescribeGroups\.Groups\.(ErrorCode_{Error.GROUP_ID_NOT_FOUND}_{Error.NONE}"
+            r"|GroupState_value_value)|ListGroups\.Groups_\w+_value"
+        ),
+        condition=follows_rejected_commit,
     ),
-    (
-        "CreateTopics reports a negative default retention as -1",
-        r"CreateTopics\.Topics\.Configs\.Value_.*",
-        lambda found: (found.kafka, found.ottla) == ("-2", "-1"),
+    Rule(
+        quote="CreateTopics reports a negative default retention as -1",
+        name=r"CreateTopics\.Topics\.Configs\.Value_.*",
+        condition=lambda difference: (difference.kafka, difference.ottla) == ("-2", "-1"),
     ),
-    (
-        "ListOffsets by time continues",
-        r"ListOffsets\..*_value_value",
-        lambda found: found.kafka == -1 and after("DeleteRecords")(found),
-    ),
-    (
-        "ListOffsets for the maximum timestamp ignores",
-        r"ListOffsets\..*_value_value",
-        both(request_has("'Timestamp': -3"), after("DeleteRecords")),
-    ),
-    (
-        "ShareFetch can return the records that it releases",
-        r"ShareFetch\.Responses.*Records.*",
-        request_has(r"'AcknowledgeTypes': \[(1, )?2"),
-    ),
-    (
-        "If `__share_group_state` cannot be created",
-        r"(\w*Share\w+|DeleteGroups)_timeout_value",
-        lambda found: (
-            found.config.get("settings", {}).get(
-                "share.coordinator.state.topic.replication.factor", 1
-            )
-            is None
+    Rule(
+        quote="ListOffsets by time continues",
+        name=r"ListOffsets\..*_value_value",
+        condition=all_of(
+            lambda difference: difference.kafka == -1, earlier_steps_have("DeleteRecords")
         ),
     ),
-    (
-        "rebalances after the downgrade",
-        r"\w+Groups\.Groups\..*",
-        both(follows_static_downgrade, response_has("PreparingRebalance")),
+    Rule(
+        quote="ListOffsets for the maximum timestamp ignores",
+        name=r"ListOffsets\..*_value_value",
+        condition=all_of(
+            request_has(f"'Timestamp': {Timestamp.MAX}"), earlier_steps_have("DeleteRecords")
+        ),
     ),
-    (
-        "rebalances after the downgrade",
-        r"JoinGroup_value_(waiting|timeout)|(Heartbeat|SyncGroup)\.ErrorCode_0_27",
-        follows_static_downgrade,
+    Rule(
+        quote="ShareFetch can return the records that it releases",
+        name=r"ShareFetch\.Responses.*Records.*",
+        condition=request_has(r"'AcknowledgeTypes': \[(1, )?2"),
     ),
-    (
-        "has the partition counts of internal topics",
-        r"StreamsGroupDescribe\..*Topics\.Partitions_value_value",
-        lambda found: found.kafka == 0,
+    Rule(
+        quote="If `__share_group_state` cannot be created",
+        name=r"(\w*Share\w+|DeleteGroups)_timeout_value",
+        condition=lacks_share_state_topic,
     ),
-    (
-        "Kafka can lose the new one",
-        r"DescribeUserScramCredentials\.Results(\.CredentialInfos)?_.*",
-        both(after(r"'Deletions': \[\{"), lambda found: len(found.kafka) < len(found.ottla)),
+    Rule(
+        quote="rebalances after the downgrade",
+        name=r"\w+Groups\.Groups\..*",
+        condition=all_of(follows_static_downgrade, response_has("PreparingRebalance")),
     ),
-    (
-        "AddPartitionsToTxn without transactions",
-        "AddPartitionsToTxn_timeout_value",
-        request_has(r"'Transactions': \[\]"),
+    Rule(
+        quote="rebalances after the downgrade",
+        name=(
+            r"JoinGroup_value_(waiting|timeout)"
+            rf"|(Heartbeat|SyncGroup)\.ErrorCode_{Error.NONE}_{Error.REBALANCE_IN_PROGRESS}"
+        ),
+        condition=follows_static_downgrade,
     ),
-    (
-        "Produce with offset deltas that are not consecutive",
-        r".*Records\.Crc_value_value",
-        after("'defect': 'offsets'"),
+    Rule(
+        quote="has the partition counts of internal topics",
+        name=r"StreamsGroupDescribe\..*Topics\.Partitions_value_value",
+        condition=lambda difference: difference.kafka == 0,
     ),
-    (
-        "With `transaction.version` 0",
-        r"(Produce|\w*Txn\w*)\..*ErrorCode_35_\d+",
-        lambda found: {"transaction.version=0", "3.9"} & set(found.config.get("format", ())),
+    Rule(
+        quote="Kafka can lose the new one",
+        name=r"DescribeUserScramCredentials\.Results(\.CredentialInfos)?_.*",
+        condition=all_of(
+            earlier_steps_have(r"'Deletions': \[\{"),
+            lambda difference: len(difference.kafka) < len(difference.ottla),
+        ),
     ),
-    (
-        "If two assignors have the same number of votes",
-        r"(ConsumerGroup|JoinGroup).*(Epoch|AssignorName|GenerationId|GroupState|Assignment)_\w+",
-        has_two_assignors,
+    Rule(
+        quote="AddPartitionsToTxn without transactions",
+        name="AddPartitionsToTxn_timeout_value",
+        condition=request_has(r"'Transactions': \[\]"),
     ),
-    (
-        "CreatePartitions uses the replication factor of partition 0",
-        r"CreatePartitions.*_(0_39|39_0)",
-        after("AlterPartitionReassignments"),
+    Rule(
+        quote="Produce with offset deltas that are not consecutive",
+        name=r".*Records\.Crc_value_value",
+        condition=earlier_steps_have("'defect': 'offsets'"),
+    ),
+    Rule(
+        quote="With `transaction.version` 0",
+        name=rf"(Produce|\w*Txn\w*)\..*ErrorCode_{Error.UNSUPPORTED_VERSION}_\d+",
+        condition=has_transaction_version_0,
+    ),
+    Rule(
+        quote="If two assignors have the same number of votes",
+        name=r"(ConsumerGroup|JoinGroup).*(Epoch|AssignorName|GenerationId|GroupState|Assignment)_\w+",
+        condition=has_two_assignors,
+    ),
+    Rule(
+        quote="CreatePartitions uses the replication factor of partition 0",
+        name=r"CreatePartitions.*_" + only_one_returns(Error.INVALID_REPLICA_ASSIGNMENT),
+        condition=earlier_steps_have("AlterPartitionReassignments"),
     ),
 ]

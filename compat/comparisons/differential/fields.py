@@ -1,263 +1,425 @@
-"""The values of request fields.
+"""The values from which generator.py chooses the fields of a request.
 
-A key lists patterns for the end of a field's path, such as `Fetch.Topics.Partitions.FetchOffset`,
-and the first match applies. The value is a pair: the usual values, and the unusual ones. Each is a
-list, or a function of the Generator that returns one. For a struct or a list of structs, a value is
-their number. Without an entry, a bool is random, a list has one or two structs, and other fields
-have their default.
+Each key of a table is a list of regular expressions, separated by spaces. They match the end of a
+field's path, such as `Fetch.Topics.Partitions.FetchOffset`, optionally followed by `:` and the type
+of the field. The first entry of `FIELDS` that matches applies. Without an entry, a bool is random,
+a list has one or two structs, and other fields have their default.
+
+Values contain the symbols that session.py replaces: `$a` is a name with the prefix of the sequence,
+`<id $a>` is the id of that topic, and `0x0102` stands for bytes.
 """
 
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
 from compat.comparisons.differential.cluster import CLUSTER_ID
+from compat.comparisons.differential.codes import (
+    Acknowledge,
+    AclResource,
+    ConfigOperation,
+    ConfigResource,
+    Operation,
+    Pattern,
+    Permission,
+    Timestamp,
+)
 from compat.comparisons.differential.session import new_prefix
 
-TOPICS, GROUPS, TRANSACTIONS = ["$a", "$b", "$c"], ["$g", "$h"], ["$x", "$y"]
-NIL, UNKNOWN_ID = "0x" + "00" * 16, "0x" + "07" * 16
-TIME, HOUR = 1_000_000_000_000, 3_600_000
+
+class Values(NamedTuple):
+    """The candidates for a field, as lists or as functions of the Generator (`state`) that return
+    a list.
+
+    A value that is listed several times is more likely. For a struct or a list of structs, an
+    integer among the usual values is the number of structs to generate.
+    """
+
+    usual: Sequence | Callable
+    # Invalid values and edge cases. At most one field of a request gets such a value.
+    unusual: Sequence | Callable = ()
+
+
+TOPICS = ["$a", "$b", "$c"]
 BAD_TOPICS = ["$missing", "", "$no spaces", "."]
-# The start of a subscription or assignment of the consumer protocol with the topic $a.
-TOPIC_A = f"0x000000000001{len(new_prefix()) + 1:04x}$61"
-SUBSCRIPTION, ASSIGNMENT = TOPIC_A + "ffffffff", TOPIC_A + "0000000100000000ffffffff"
+GROUPS = ["$g", "$h"]
+TRANSACTIONS = ["$x", "$y"]
+RESOURCE_NAMES = {
+    ConfigResource.TOPIC: TOPICS,
+    ConfigResource.BROKER: ["", "1"],
+    ConfigResource.CLIENT_METRICS: ["$metrics"],
+    ConfigResource.GROUP: GROUPS,
+}
+FEATURES = [
+    f"{name}.version" for name in ["metadata", "kraft", "group", "transaction", "share", "streams"]
+]
+
+NIL_ID = "0x" + "00" * 16
+UNKNOWN_ID = "0x" + "07" * 16
+# The base of the timestamps of generated records.
+TIME_MS = 1_000_000_000_000
+HOUR_MS = 3_600_000
+
+# A subscription and an assignment of the consumer protocol in hexadecimal, each with the topic $a.
+VERSION_0 = "0000"
+ONE_ELEMENT = "00000001"
+TOPIC_A = f"{len(new_prefix()) + 1:04x}$61"  # the length, the prefix, and the letter "a"
+PARTITION_0 = "00000000"
+NO_USER_DATA = "ffffffff"
+SUBSCRIPTION = f"0x{VERSION_0}{ONE_ELEMENT}{TOPIC_A}{NO_USER_DATA}"
+ASSIGNMENT = f"0x{VERSION_0}{ONE_ELEMENT}{TOPIC_A}{ONE_ELEMENT}{PARTITION_0}{NO_USER_DATA}"
 
 
-def near(number):
-    return [number + 1, number - 1, 0, -1]
+def near(epoch):
+    """Returns wrong values for an epoch: its neighbours, and the special values 0 and -1."""
+    return [epoch + 1, epoch - 1, 0, -1]
 
 
 def on_join(*values):
     """Values of a field that members send when they join, and later only after a change."""
-    return lambda g: values if g.member.epoch == 0 or g.random.random() < 0.15 else [None]
+
+    def candidates(state):
+        is_joining = state.member.epoch == 0
+        return values if is_joining or state.random.random() < 0.15 else [None]
+
+    return candidates
 
 
 ADMIN = {
-    "UpdateFeatures.ValidateOnly": ([True], []),
-    "[vV]alidateOnly": ([False] * 4 + [True], []),
-    "NumPartitions": ([1, 2, 3, -1], [0, -2]),
-    "CreateTopics.Topics.ReplicationFactor": ([1, 1, -1], [0, -2, 2, 4]),
-    "CreateTopics.Topics.Assignments": ([0], [[{"PartitionIndex": 0, "BrokerIds": [1]}]]),
-    "CreateTopics.Topics.Configs": ([0, 0, 1, 2], []),
-    "CreatePartitions.Topics.Assignments": ([None, 1], []),
-    "Count": ([3, 3, 4], [0, -1, 2]),
-    "BrokerIds Replicas": (lambda g: [g.replicas()], [[9], [-1]]),
-    "ElectionType": ([0, 1], [2]),
-    "ResponsePartitionLimit": ([1, 2, 2000], [0, -1]),
-    "Cursor": ([None, None, 1], []),
-    "Dirs": ([1], []),
-    "Path": (["<dir 1>"], ["/missing", "", "relative"]),
-    r"\w+Configs.Resources.ResourceType": (lambda g: [g.next_resource()], [0, 1, 64]),
-    r"\w+Configs.Resources.ResourceName": (
-        lambda g: {2: TOPICS, 4: ["", "1"], 16: ["$metrics"], 32: GROUPS}[g.resource],
-        ["", "$missing", "$no spaces"],
+    "UpdateFeatures.ValidateOnly": Values([True]),
+    "[vV]alidateOnly": Values([False] * 4 + [True]),
+    "NumPartitions": Values([1, 2, 3, -1], unusual=[0, -2]),
+    "CreateTopics.Topics.ReplicationFactor": Values([1, 1, -1], unusual=[0, -2, 2, 4]),
+    "CreateTopics.Topics.Assignments": Values(
+        [0], unusual=[[{"PartitionIndex": 0, "BrokerIds": [1]}]]
     ),
-    "ConfigurationKeys": (lambda g: [[g.next_setting(), g.next_setting()]], [["unknown"]]),
-    "Configs.Name": (lambda g: [g.next_setting()], ["unknown", ""]),
-    "Configs.Value": (lambda g: g.setting_values, ["", "x", "-2", "1.5", " TRUE ", "9" * 20]),
-    "ConfigOperation": ([0, 0, 0, 1], [2, 3, 4]),
-    "IncludeDocumentation": ([False], [True]),
-    "ResourceTypes": ([[], [2], [4, 8], [16, 32]], [[0], [64]]),
-    "Feature": (
-        lambda g: (
-            ["unknown"]
-            if g.version == 0
-            else [
-                f"{name}.version"
-                for name in ["metadata", "kraft", "group", "transaction", "share", "streams"]
-            ]
-        ),
-        [""],
+    "CreateTopics.Topics.Configs": Values([0, 0, 1, 2]),
+    "CreatePartitions.Topics.Assignments": Values([None, 1]),
+    "Count": Values([3, 3, 4], unusual=[0, -1, 2]),
+    "BrokerIds Replicas": Values(lambda state: [state.replicas()], unusual=[[9], [-1]]),
+    # 0 is a preferred election, and 1 an unclean one.
+    "ElectionType": Values([0, 1], unusual=[2]),
+    "ResponsePartitionLimit": Values([1, 2, 2000], unusual=[0, -1]),
+    "Cursor": Values([None, None, 1]),
+    "Dirs": Values([1]),
+    "Path": Values(["<dir 1>"], unusual=["/missing", "", "relative"]),
+    r"\w+Configs.Resources.ResourceType": Values(
+        lambda state: [state.next_resource()], unusual=[ConfigResource.UNKNOWN, 1, 64]
     ),
-    "MaxVersionLevel": ([0, 1, 2, 27], [-1, 99]),
-    "UpgradeType": ([1, 2, 3], [0, 4]),
-    "EndpointType": ([1], [0, 2, 3]),
-    "BrokerId ControllerId RemoveRaftVoter.VoterId": ([9], [-1]),
-    "VoterId": ([1], [-1]),
-    "VoterDirectoryId": ([UNKNOWN_ID], [NIL]),
+    r"\w+Configs.Resources.ResourceName": Values(
+        lambda state: RESOURCE_NAMES[state.resource], unusual=["", "$missing", "$no spaces"]
+    ),
+    "ConfigurationKeys": Values(
+        lambda state: [[state.next_setting(), state.next_setting()]], unusual=[["unknown"]]
+    ),
+    "Configs.Name": Values(lambda state: [state.next_setting()], unusual=["unknown", ""]),
+    "Configs.Value": Values(
+        lambda state: state.setting_values, unusual=["", "x", "-2", "1.5", " TRUE ", "9" * 20]
+    ),
+    "ConfigOperation": Values(
+        [ConfigOperation.SET, ConfigOperation.SET, ConfigOperation.SET, ConfigOperation.DELETE],
+        unusual=[ConfigOperation.APPEND, ConfigOperation.SUBTRACT, 4],
+    ),
+    "IncludeDocumentation": Values([False], unusual=[True]),
+    "ResourceTypes": Values(
+        [
+            [],
+            [ConfigResource.TOPIC],
+            [ConfigResource.BROKER, ConfigResource.BROKER_LOGGER],
+            [ConfigResource.CLIENT_METRICS, ConfigResource.GROUP],
+        ],
+        unusual=[[ConfigResource.UNKNOWN], [64]],
+    ),
+    "Feature": Values(lambda state: ["unknown"] if state.version == 0 else FEATURES, unusual=[""]),
+    "MaxVersionLevel": Values([0, 1, 2, 27], unusual=[-1, 99]),
+    # 1 is an upgrade, 2 a safe downgrade, and 3 an unsafe one.
+    "UpgradeType": Values([1, 2, 3], unusual=[0, 4]),
+    # 1 stands for brokers, and 2 for controllers.
+    "EndpointType": Values([1], unusual=[0, 2, 3]),
+    "BrokerId ControllerId RemoveRaftVoter.VoterId": Values([9], unusual=[-1]),
+    "VoterId": Values([1], unusual=[-1]),
+    "VoterDirectoryId": Values([UNKNOWN_ID], unusual=[NIL_ID]),
     # An empty name ends the controller process of Apache Kafka 4.4.0.
-    "Listeners.Name": (["CONTROLLER"], ["OTHER"]),
-    "Listeners.Host UserEndpoint.Host": (["localhost"], [""]),
-    "Port": ([1, 2], [0]),
-    "ClusterId": ([None, CLUSTER_ID], ["other"]),
-    "NodeId": ([-1, 1], [9]),
-    r"ClientSoftware\w+": (["compat"], ["", "no spaces"]),
-    "DescribeQuorum.Topics DescribeQuorum.Topics.Partitions": ([1], []),
-    "DescribeQuorum.Topics.TopicName": (["__cluster_metadata"], ["$a"]),
-    "ClientInstanceId": (lambda g: g.seen("ClientInstanceId", NIL), [NIL]),
-    "SubscriptionId": (lambda g: g.seen("SubscriptionId", 0), [0]),
-    "CompressionType": ([0], [1, 9]),
-    "Metrics AuthBytes": (["0x"], ["0x0102"]),
+    "Listeners.Name": Values(["CONTROLLER"], unusual=["OTHER"]),
+    "Listeners.Host UserEndpoint.Host": Values(["localhost"], unusual=[""]),
+    "Port": Values([1, 2], unusual=[0]),
+    "ClusterId": Values([None, CLUSTER_ID], unusual=["other"]),
+    "NodeId": Values([-1, 1], unusual=[9]),
+    r"ClientSoftware\w+": Values(["compat"], unusual=["", "no spaces"]),
+    "DescribeQuorum.Topics DescribeQuorum.Topics.Partitions": Values([1]),
+    "DescribeQuorum.Topics.TopicName": Values(["__cluster_metadata"], unusual=["$a"]),
+    "ClientInstanceId": Values(
+        lambda state: state.last_seen("ClientInstanceId", NIL_ID), unusual=[NIL_ID]
+    ),
+    "SubscriptionId": Values(lambda state: state.last_seen("SubscriptionId", 0), unusual=[0]),
+    "CompressionType": Values([0], unusual=[1, 9]),
+    "Metrics AuthBytes": Values(["0x"], unusual=["0x0102"]),
 }
+
 SECURITY = {
-    "ResourceType": ([2, 2, 3, 5], [0, 1, 4, 6, 7, 9]),
-    "ResourceTypeFilter": ([1, 1, 2, 3], [0, 9]),
-    "ResourceName": (["$a", "$g", "$x", "$", "*"], ["", "kafka-cluster"]),
-    "ResourceNameFilter": ([None, None, "$a", "*"], [""]),
-    "ResourcePatternType": ([3, 4], [0, 1, 2, 9]),
-    "PatternTypeFilter": ([1, 2, 3, 4], [0, 9]),
-    "Principal": (["User:alice", "User:*"], ["", "alice", "Group:a", "User:"]),
-    "PrincipalFilter": ([None, "User:alice"], ["", "alice"]),
-    "Host": (["*", "127.0.0.1"], ["", "host", "127.0.0.0/8", "127.0.0.0/99"]),
-    "HostFilter": ([None, "*"], [""]),
-    "Creations.Operation": (list(range(2, 13)), [0, 1, 13, 14, 15, 99]),
-    "Creations.PermissionType": ([2, 3, 3], [0, 1, 9]),
-    "Operation PermissionType": ([1, 1, 2, 3], [0, 99]),
-    "EntityType": (["user", "client-id"], ["ip", "", "other"]),
-    "EntityName Match": (["$u", "$v", None], ["", "192.0.2.1"]),
-    "MatchType": ([0, 1, 2], [3]),
-    "Ops.Key": (
+    "ResourceType": Values(
+        [AclResource.TOPIC, AclResource.TOPIC, AclResource.GROUP, AclResource.TRANSACTIONAL_ID],
+        unusual=[
+            AclResource.UNKNOWN,
+            AclResource.ANY,
+            AclResource.CLUSTER,
+            AclResource.DELEGATION_TOKEN,
+            AclResource.USER,
+            9,
+        ],
+    ),
+    "ResourceTypeFilter": Values(
+        [AclResource.ANY, AclResource.ANY, AclResource.TOPIC, AclResource.GROUP],
+        unusual=[AclResource.UNKNOWN, 9],
+    ),
+    "ResourceName": Values(["$a", "$g", "$x", "$", "*"], unusual=["", "kafka-cluster"]),
+    "ResourceNameFilter": Values([None, None, "$a", "*"], unusual=[""]),
+    "ResourcePatternType": Values(
+        [Pattern.LITERAL, Pattern.PREFIXED],
+        unusual=[Pattern.UNKNOWN, Pattern.ANY, Pattern.MATCH, 9],
+    ),
+    "PatternTypeFilter": Values(
+        [Pattern.ANY, Pattern.MATCH, Pattern.LITERAL, Pattern.PREFIXED],
+        unusual=[Pattern.UNKNOWN, 9],
+    ),
+    "Principal": Values(["User:alice", "User:*"], unusual=["", "alice", "Group:a", "User:"]),
+    "PrincipalFilter": Values([None, "User:alice"], unusual=["", "alice"]),
+    "Host": Values(["*", "127.0.0.1"], unusual=["", "host", "127.0.0.0/8", "127.0.0.0/99"]),
+    "HostFilter": Values([None, "*"], unusual=[""]),
+    "Creations.Operation": Values(
+        list(range(Operation.ALL, Operation.IDEMPOTENT_WRITE + 1)),
+        unusual=[
+            Operation.UNKNOWN,
+            Operation.ANY,
+            Operation.CREATE_TOKENS,
+            Operation.DESCRIBE_TOKENS,
+            Operation.TWO_PHASE_COMMIT,
+            99,
+        ],
+    ),
+    "Creations.PermissionType": Values(
+        [Permission.DENY, Permission.ALLOW, Permission.ALLOW],
+        unusual=[Permission.UNKNOWN, Permission.ANY, 9],
+    ),
+    # In filters, 1 matches any operation or permission.
+    "Operation PermissionType": Values([1, 1, 2, 3], unusual=[0, 99]),
+    "EntityType": Values(["user", "client-id"], unusual=["ip", "", "other"]),
+    "EntityName Match": Values(["$u", "$v", None], unusual=["", "192.0.2.1"]),
+    # 0 matches the given name, 1 the default entity, and 2 any name.
+    "MatchType": Values([0, 1, 2], unusual=[3]),
+    "Ops.Key": Values(
         [
             "producer_byte_rate",
             "consumer_byte_rate",
             "request_percentage",
             "controller_mutation_rate",
         ],
-        ["connection_creation_rate", "other"],
+        unusual=["connection_creation_rate", "other"],
     ),
-    "Ops.Value": ([1e9, 2e9], [0.0, -1.0, 1e9 + 0.5, 1e30]),
-    "(Users|Deletions|Upsertions).Name": (["$u", "$v", "$w"], [""]),
-    "Deletions Renewers": ([0, 1], []),
-    "SaslHandshake.Mechanism": (["PLAIN"], ["", "OTHER"]),
-    "Mechanism": ([1, 2], [0, 3]),
-    "Iterations": ([4096, 16384], [4095, 16385, -1]),
-    "Salt SaltedPassword": (["0x0102"], ["0x"]),
-    r"\w*PrincipalType": (["User"], ["Group", ""]),
-    r"\w*PrincipalName": (["alice", "alice", "bob"], [""]),
-    r"MaxLifetimeMs \w+PeriodMs": ([-1, HOUR, 48 * HOUR], [-2, 1000 * HOUR, (1 << 63) - 1]),
-    "Hmac": (lambda g: g.seen("Hmac", "0x07"), ["0x"]),
+    "Ops.Value": Values([1e9, 2e9], unusual=[0.0, -1.0, 1e9 + 0.5, 1e30]),
+    "(Users|Deletions|Upsertions).Name": Values(["$u", "$v", "$w"], unusual=[""]),
+    "Deletions Renewers": Values([0, 1]),
+    "SaslHandshake.Mechanism": Values(["PLAIN"], unusual=["", "OTHER"]),
+    # 1 is SCRAM-SHA-256, and 2 is SCRAM-SHA-512.
+    "Mechanism": Values([1, 2], unusual=[0, 3]),
+    "Iterations": Values([4096, 16384], unusual=[4095, 16385, -1]),
+    "Salt SaltedPassword": Values(["0x0102"], unusual=["0x"]),
+    r"\w*PrincipalType": Values(["User"], unusual=["Group", ""]),
+    r"\w*PrincipalName": Values(["alice", "alice", "bob"], unusual=[""]),
+    r"MaxLifetimeMs \w+PeriodMs": Values(
+        [-1, HOUR_MS, 48 * HOUR_MS], unusual=[-2, 1000 * HOUR_MS, (1 << 63) - 1]
+    ),
+    "Hmac": Values(lambda state: state.last_seen("Hmac", "0x07"), unusual=["0x"]),
 }
+
 SHARE_GROUPS = {
-    "ShareSessionEpoch": (lambda g: [g.member.session], lambda g: near(g.member.session)),
-    "AcknowledgementBatches": (
-        lambda g: [0, 1] if g.member.session else [0],
-        [[{"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [1]}]],
+    "ShareSessionEpoch": Values(
+        lambda state: [state.member.session_epoch],
+        unusual=lambda state: near(state.member.session_epoch),
     ),
-    "FirstOffset": ([0, 0, 1], [-1, 100]),
-    "LastOffset": ([1, 1, 2], [-1, 0, 100]),
-    "AcknowledgeTypes": ([[1], [2], [2], [3], [1, 2]], [[0], [4], [5], [-1]]),
+    "AcknowledgementBatches": Values(
+        lambda state: [0, 1] if state.member.session_epoch else [0],
+        unusual=[[{"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [1]}]],
+    ),
+    "FirstOffset": Values([0, 0, 1], unusual=[-1, 100]),
+    "LastOffset": Values([1, 1, 2], unusual=[-1, 0, 100]),
+    "AcknowledgeTypes": Values(
+        [
+            [Acknowledge.ACCEPT],
+            [Acknowledge.RELEASE],
+            [Acknowledge.RELEASE],
+            [Acknowledge.REJECT],
+            [Acknowledge.ACCEPT, Acknowledge.RELEASE],
+        ],
+        unusual=[[Acknowledge.GAP], [Acknowledge.RENEW], [5], [-1]],
+    ),
     # With several partitions, Apache Kafka returns the records of those that it has loaded first.
-    "ShareFetch.Topics ShareFetch.Topics.Partitions ShareFetch.MinBytes": ([1], []),
-    "ShareFetch.Topics.TopicId": (["<id $a>"], [NIL, UNKNOWN_ID]),
-    "ShareFetch.Topics.Partitions.PartitionIndex": ([0], [-1, 9]),
-    "MaxRecords BatchSize": ([1, 2, 500], [0]),
-    "ShareAcquireMode": ([0, 1], [2]),
-    "IsRenewAck ShutdownApplication Terminating": ([False], [True]),
-    "StateEpoch StartOffset DeliveryCompleteCount DeliveryCount": ([0, 1, 2], [-1, -2, 100]),
-    "DeliveryState": ([0, 2, 4], [1, 9]),
+    "ShareFetch.Topics ShareFetch.Topics.Partitions ShareFetch.MinBytes": Values([1]),
+    "ShareFetch.Topics.TopicId": Values(["<id $a>"], unusual=[NIL_ID, UNKNOWN_ID]),
+    "ShareFetch.Topics.Partitions.PartitionIndex": Values([0], unusual=[-1, 9]),
+    "MaxRecords BatchSize": Values([1, 2, 500], unusual=[0]),
+    # 0 acquires whole batches, and 1 observes the limit of records.
+    "ShareAcquireMode": Values([0, 1], unusual=[2]),
+    "IsRenewAck ShutdownApplication Terminating": Values([False], unusual=[True]),
+    "StateEpoch StartOffset DeliveryCompleteCount DeliveryCount": Values(
+        [0, 1, 2], unusual=[-1, -2, 100]
+    ),
+    # 0 is available, 1 acquired, 2 acknowledged, and 4 archived.
+    "DeliveryState": Values([0, 2, 4], unusual=[1, 9]),
 }
+
 STREAMS_GROUPS = {
-    "Topology": (lambda g: [None if g.member.epoch else 1], []),
-    "Topology.Epoch TopologyEpoch EndpointInformationEpoch": ([0], [1, -1]),
-    "Subtopologies": ([1], []),
-    "SubtopologyId": (["0"], ["1", ""]),
-    "Subtopologies.SourceTopics": (
-        [["$a"]],
-        [["$a", "$b"], ["$missing"], ["__consumer_offsets"], ["$no spaces"]],
+    "Topology": Values(lambda state: [None if state.member.epoch else 1]),
+    "Topology.Epoch TopologyEpoch EndpointInformationEpoch": Values([0], unusual=[1, -1]),
+    "Subtopologies": Values([1]),
+    "SubtopologyId": Values(["0"], unusual=["1", ""]),
+    "Subtopologies.SourceTopics": Values(
+        [["$a"]], unusual=[["$a", "$b"], ["$missing"], ["__consumer_offsets"], ["$no spaces"]]
     ),
-    "Subtopologies.SourceTopicRegex RepartitionSinkTopics": ([[]], [["$b"]]),
-    "StateChangelogTopics": (
-        lambda g: [g.changelogs],
-        [[{"Name": "$c", "Partitions": 1}], [{"Name": "$no spaces"}]],
+    "Subtopologies.SourceTopicRegex RepartitionSinkTopics": Values([[]], unusual=[["$b"]]),
+    "StateChangelogTopics": Values(
+        lambda state: [state.changelogs],
+        unusual=[[{"Name": "$c", "Partitions": 1}], [{"Name": "$no spaces"}]],
     ),
-    "RepartitionSourceTopics": ([0], [[{"Name": "$b"}], [{"Name": "$b", "Partitions": 5}]]),
-    "CopartitionGroups": ([0], [[{"SourceTopics": [0]}], [{"SourceTopics": [5]}]]),
-    "ActiveTasks": (
-        lambda g: [g.member.owned],
-        [[{"SubtopologyId": "0", "Partitions": [9]}], [{"SubtopologyId": "9", "Partitions": [0]}]],
+    "RepartitionSourceTopics": Values(
+        [0], unusual=[[{"Name": "$b"}], [{"Name": "$b", "Partitions": 5}]]
     ),
-    "StandbyTasks WarmupTasks": ([0], [[{"SubtopologyId": "0", "Partitions": [0]}]]),
-    "ProcessId ClientTags.Key ClientTags.Value": (lambda g: [g.member.name], [""]),
-    "UserEndpoint ClientTags TaskOffsets TaskEndOffsets": (on_join(None, 1), []),
-    "Nodes GlobalStores": ([0], []),
+    "CopartitionGroups": Values([0], unusual=[[{"SourceTopics": [0]}], [{"SourceTopics": [5]}]]),
+    "ActiveTasks": Values(
+        lambda state: [state.member.owned],
+        unusual=[
+            [{"SubtopologyId": "0", "Partitions": [9]}],
+            [{"SubtopologyId": "9", "Partitions": [0]}],
+        ],
+    ),
+    "StandbyTasks WarmupTasks": Values([0], unusual=[[{"SubtopologyId": "0", "Partitions": [0]}]]),
+    "ProcessId ClientTags.Key ClientTags.Value": Values(
+        lambda state: [state.member.name], unusual=[""]
+    ),
+    "UserEndpoint ClientTags TaskOffsets TaskEndOffsets": Values(on_join(None, 1)),
+    "Nodes GlobalStores": Values([0]),
 }
+
 GROUP_MEMBERS = {
-    "GroupId Key": (lambda g: [g.group], ["", "$missing", *GROUPS]),
-    "DescribeGroups.Groups GroupIds GroupsNames CoordinatorKeys": (
-        [["$g"], GROUPS],
-        [[""], ["$missing", "$g"]],
+    "GroupId Key": Values(lambda state: [state.group], unusual=["", "$missing", *GROUPS]),
+    "DescribeGroups.Groups GroupIds GroupsNames CoordinatorKeys": Values(
+        [["$g"], GROUPS], unusual=[[""], ["$missing", "$g"]]
     ),
-    "Groups Members Transactions Markers": ([1], []),
-    "KeyType": ([0, 1], [2, 3]),
-    "OffsetFetch.Groups.MemberId": (lambda g: [None, g.member.id], ["unknown"]),
-    "Assignments.MemberId": (lambda g: [member.id for member in g.members[g.group]], ["unknown"]),
-    r"\w+GroupHeartbeat.MemberId Share\w+.MemberId": (
-        lambda g: [g.member.id or g.member.name],
-        ["", "unknown"],
+    "Groups Members Transactions Markers": Values([1]),
+    # 0 is a group, 1 a transaction, and 2 a share partition.
+    "KeyType": Values([0, 1], unusual=[2, 3]),
+    "OffsetFetch.Groups.MemberId": Values(
+        lambda state: [None, state.member.id], unusual=["unknown"]
     ),
-    "MemberId": (lambda g: [g.member.id], ["", "unknown"]),
-    r"\w+Heartbeat.MemberEpoch": (
-        lambda g: [g.member.epoch] * 12 + [-1],
-        lambda g: [*near(g.member.epoch), -2, -3],
+    "Assignments.MemberId": Values(
+        lambda state: [member.id for member in state.members[state.group]], unusual=["unknown"]
     ),
-    r"GenerationId\w* MemberEpoch": (
-        lambda g: [g.member.epoch or -1],
-        lambda g: near(g.member.epoch),
+    r"\w+GroupHeartbeat.MemberId Share\w+.MemberId": Values(
+        lambda state: [state.member.id or state.member.name], unusual=["", "unknown"]
     ),
-    "GroupInstanceId InstanceId": (lambda g: [g.member.instance], ["static", "other", ""]),
-    "SessionTimeoutMs": ([600_000], [0, 1000, 2 * HOUR]),
-    "JoinGroup.RebalanceTimeoutMs": ([600_000], []),
-    "RebalanceTimeoutMs": ([600_000], [-1]),
-    "ProtocolType": (["consumer"], ["connect", ""]),
-    "Protocols": ([1], []),
-    "Protocols.Name ProtocolName": (["range"], ["other", ""]),
-    "Protocols.Metadata": ([SUBSCRIPTION], ["0x", "0x000000000000ffffffff"]),
-    "Assignment": ([ASSIGNMENT], ["0x", "0x01"]),
-    "SubscribedTopicNames": (
-        on_join(["$a"], ["$a"], ["$a", "$b"], ["$c"]),
-        [[], [""], ["$missing"]],
+    "MemberId": Values(lambda state: [state.member.id], unusual=["", "unknown"]),
+    # A member leaves with the epoch -1, or with -2 if it is static and will return.
+    r"\w+Heartbeat.MemberEpoch": Values(
+        lambda state: [state.member.epoch] * 12 + [-1],
+        unusual=lambda state: [*near(state.member.epoch), -2, -3],
     ),
-    "SubscribedTopicRegex": ([None], ["$.*", "", "("]),
-    "ServerAssignor": (on_join(None, "range", "range"), ["uniform", "other", ""]),
-    "ConsumerGroupHeartbeat.TopicPartitions": (
-        lambda g: [g.member.owned],
-        [[{"TopicId": "<id $a>", "Partitions": [0, 9]}]],
+    r"GenerationId\w* MemberEpoch": Values(
+        lambda state: [state.member.epoch or -1], unusual=lambda state: near(state.member.epoch)
     ),
-    "Fetch.RackId": ([""], ["a"]),
-    "RackId Reason": ([None], ["a", ""]),
-    "StatesFilter StateFilters": (
+    "GroupInstanceId InstanceId": Values(
+        lambda state: [state.member.instance], unusual=["static", "other", ""]
+    ),
+    "SessionTimeoutMs": Values([600_000], unusual=[0, 1000, 2 * HOUR_MS]),
+    "JoinGroup.RebalanceTimeoutMs": Values([600_000]),
+    "RebalanceTimeoutMs": Values([600_000], unusual=[-1]),
+    "ProtocolType": Values(["consumer"], unusual=["connect", ""]),
+    "Protocols": Values([1]),
+    "Protocols.Name ProtocolName": Values(["range"], unusual=["other", ""]),
+    "Protocols.Metadata": Values([SUBSCRIPTION], unusual=["0x", "0x000000000000ffffffff"]),
+    "Assignment": Values([ASSIGNMENT], unusual=["0x", "0x01"]),
+    "SubscribedTopicNames": Values(
+        on_join(["$a"], ["$a"], ["$a", "$b"], ["$c"]), unusual=[[], [""], ["$missing"]]
+    ),
+    "SubscribedTopicRegex": Values([None], unusual=["$.*", "", "("]),
+    "ServerAssignor": Values(on_join(None, "range", "range"), unusual=["uniform", "other", ""]),
+    "ConsumerGroupHeartbeat.TopicPartitions": Values(
+        lambda state: [state.member.owned], unusual=[[{"TopicId": "<id $a>", "Partitions": [0, 9]}]]
+    ),
+    "Fetch.RackId": Values([""], unusual=["a"]),
+    "RackId Reason": Values([None], unusual=["a", ""]),
+    "StatesFilter StateFilters": Values(
         [[], [], ["Empty"], ["Stable", "Ongoing"]],
-        [["empty"], [" Empty"], ["other"], ["Dead"]],
+        unusual=[["empty"], [" Empty"], ["other"], ["Dead"]],
     ),
-    "TypesFilter": ([[], [], ["classic"], ["Consumer", "share"]], [["other"], [""]]),
-    "CommittedMetadata": (["", "text"], ["m" * 4097]),
-    "RetentionTimeMs": ([-1, HOUR], []),
+    "TypesFilter": Values([[], [], ["classic"], ["Consumer", "share"]], unusual=[["other"], [""]]),
+    "CommittedMetadata": Values(["", "text"], unusual=["m" * 4097]),
+    "RetentionTimeMs": Values([-1, HOUR_MS]),
 }
+
 PRODUCERS = {
-    "InitProducerId.TransactionalId": (lambda g: [g.producer.name], [""]),
-    "Produce.TransactionalId": (
-        lambda g: [g.producer.name if g.producer.id != -1 else None],
-        ["", "$missing"],
+    "InitProducerId.TransactionalId": Values(lambda state: [state.producer.name], unusual=[""]),
+    "Produce.TransactionalId": Values(
+        lambda state: [state.producer.name if state.producer.id != -1 else None],
+        unusual=["", "$missing"],
     ),
-    r"\w*TransactionalId": (lambda g: [g.producer.name or "$x"], ["", "$missing"]),
-    "TransactionalIds": ([["$x"], TRANSACTIONS], [[""]]),
-    r"\w*ProducerId": (lambda g: [g.producer.id], [-1, 999_999]),
-    r"\w*ProducerEpoch": (lambda g: [g.producer.epoch], lambda g: near(g.producer.epoch)),
-    "TransactionTimeoutMs": ([600_000, 900_000], [0, -1, HOUR]),
-    "CoordinatorEpoch": ([0], [-1]),
-    "TransactionVersion": ([0, 1, 2], [-1, 3]),
-    "ProducerIdFilters": (lambda g: [[], [g.producer.id]], []),
-    "DurationFilter": ([-1], [HOUR, -2]),
-    "TransactionalIdPattern": ([None, "$x", ".*"], ["", "(", "x"]),
-    "Acks": ([-1, -1, 1], [0, 2, -2]),
-    "Records": (lambda g: [[g.batch()]], []),
+    r"\w*TransactionalId": Values(
+        lambda state: [state.producer.name or "$x"], unusual=["", "$missing"]
+    ),
+    "TransactionalIds": Values([["$x"], TRANSACTIONS], unusual=[[""]]),
+    r"\w*ProducerId": Values(lambda state: [state.producer.id], unusual=[-1, 999_999]),
+    r"\w*ProducerEpoch": Values(
+        lambda state: [state.producer.epoch], unusual=lambda state: near(state.producer.epoch)
+    ),
+    "TransactionTimeoutMs": Values([600_000, 900_000], unusual=[0, -1, HOUR_MS]),
+    "CoordinatorEpoch": Values([0], unusual=[-1]),
+    "TransactionVersion": Values([0, 1, 2], unusual=[-1, 3]),
+    "ProducerIdFilters": Values(lambda state: [[], [state.producer.id]]),
+    "DurationFilter": Values([-1], unusual=[HOUR_MS, -2]),
+    "TransactionalIdPattern": Values([None, "$x", ".*"], unusual=["", "(", "x"]),
+    "Acks": Values([-1, -1, 1], unusual=[0, 2, -2]),
+    "Records": Values(lambda state: [[state.batch()]]),
 }
+
 PARTITIONS = {
-    "[tT]imeoutMs": ([3000], []),
-    "ReplicaId": ([-1], [-2, 9]),
-    "ShareFetch.MaxWaitMs": ([80], []),
-    "MaxWaitMs": ([0], [-1, 1]),
-    "MinBytes": ([0, 1], [-1]),
-    r"\w*MaxBytes": ([1 << 20], [0, 1, 150, -1]),
-    "IsolationLevel": ([0, 1], [2]),
-    "SessionId": (lambda g: [g.fetch_session[0]], [0, 999_999]),
-    "SessionEpoch": (lambda g: [g.fetch_session[1], -1], lambda g: near(g.fetch_session[1])),
-    "ForgottenTopicsData": ([0, 0, 0, 0, 1], []),
-    "LastFetchedEpoch": ([-1], [0, 1, -2]),
-    r"\w*LeaderEpoch": ([-1, 0, 0], [1, -2]),
-    "Offset FetchOffset CommittedOffset": ([0, 0, 1, 2, 4], [-1, -2, 100]),
-    "Timestamp": ([-1, -2, -3, 0, TIME + 1, TIME + 11], [-4, -5, -6, -7, 9 * TIME]),
-    "DeleteTopics.Topics.TopicId Metadata.Topics.TopicId": ([NIL], ["<id $a>", UNKNOWN_ID]),
-    "Name Topic TopicName": (lambda g: [g.next_topic()], BAD_TOPICS),
-    "TopicId": (lambda g: [f"<id {g.next_topic()}>"], [NIL, "<old id $a>"]),
-    "TopicNames": (lambda g: [[g.next_topic()]], [[name] for name in BAD_TOPICS]),
-    "Index Partition PartitionIndex": (lambda g: [g.next_partition()], [-1, 2, 9]),
-    "Partitions:int32 PartitionIndexes": ([[0], [0, 1], [0, 1]], [[-1], [0, 9]]),
+    "[tT]imeoutMs": Values([3000]),
+    "ReplicaId": Values([-1], unusual=[-2, 9]),
+    "ShareFetch.MaxWaitMs": Values([80]),
+    "MaxWaitMs": Values([0], unusual=[-1, 1]),
+    "MinBytes": Values([0, 1], unusual=[-1]),
+    r"\w*MaxBytes": Values([1 << 20], unusual=[0, 1, 150, -1]),
+    "IsolationLevel": Values([0, 1], unusual=[2]),
+    "SessionId": Values(lambda state: [state.fetch_session.id], unusual=[0, 999_999]),
+    "SessionEpoch": Values(
+        lambda state: [state.fetch_session.epoch, -1],
+        unusual=lambda state: near(state.fetch_session.epoch),
+    ),
+    "ForgottenTopicsData": Values([0, 0, 0, 0, 1]),
+    "LastFetchedEpoch": Values([-1], unusual=[0, 1, -2]),
+    r"\w*LeaderEpoch": Values([-1, 0, 0], unusual=[1, -2]),
+    "Offset FetchOffset CommittedOffset": Values([0, 0, 1, 2, 4], unusual=[-1, -2, 100]),
+    "Timestamp": Values(
+        [Timestamp.LATEST, Timestamp.EARLIEST, Timestamp.MAX, 0, TIME_MS + 1, TIME_MS + 11],
+        unusual=[
+            Timestamp.EARLIEST_LOCAL,
+            Timestamp.LATEST_TIERED,
+            Timestamp.EARLIEST_PENDING_UPLOAD,
+            -7,
+            9 * TIME_MS,
+        ],
+    ),
+    "DeleteTopics.Topics.TopicId Metadata.Topics.TopicId": Values(
+        [NIL_ID], unusual=["<id $a>", UNKNOWN_ID]
+    ),
+    "Name Topic TopicName": Values(lambda state: [state.next_topic()], unusual=BAD_TOPICS),
+    "TopicId": Values(
+        lambda state: [f"<id {state.next_topic()}>"], unusual=[NIL_ID, "<old id $a>"]
+    ),
+    "TopicNames": Values(
+        lambda state: [[state.next_topic()]], unusual=[[name] for name in BAD_TOPICS]
+    ),
+    "Index Partition PartitionIndex": Values(
+        lambda state: [state.next_partition()], unusual=[-1, 2, 9]
+    ),
+    "Partitions:int32 PartitionIndexes": Values([[0], [0, 1], [0, 1]], unusual=[[-1], [0, 9]]),
 }
+
 FIELDS = ADMIN | SECURITY | SHARE_GROUPS | STREAMS_GROUPS | GROUP_MEMBERS | PRODUCERS | PARTITIONS

@@ -7,6 +7,11 @@ Steps and answers are JSON, and contain symbols instead of the values that diffe
     join7-<1>         the first member id that the coordinator has generated with this prefix
     <now+24h>         a time of the broker's clock
     0x00ff            bytes
+
+A step has its number `n`, an `api`, a `version` and a `request`, and optionally the `node` and the
+`user` of its connection. A session resolves the symbols of a request before it sends it, and
+abstracts the response: it replaces such values with symbols, and sorts lists that have no order.
+The answers of two clusters can then be compared for equality.
 """
 
 import hashlib
@@ -67,6 +72,29 @@ ORDERED = {
 }
 GENERATED_MEMBER = re.compile(r"([\w$]*)-[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 ANY_PREFIX = re.compile(r"run\d{7}-")
+# A member id of the protocols in which it is a UUID in base64.
+UUID_MEMBER = re.compile(r"[\w-]{22}")
+IDENTIFYING_FIELD = re.compile("(Name|Id|Index|Key|Topic|Partition|Entity|User|Type)$")
+# The effects of these requests reach other brokers through replication.
+REPLICATED = (
+    "CreateTopics",
+    "CreatePartitions",
+    "AlterPartitionReassignments",
+    "ElectLeaders",
+    "EndTxn",
+    "InitProducerId",
+)
+CREATES_TOPICS = ("CreateTopics", "Metadata", "StreamsGroupHeartbeat")
+# The values that mean "none". They are never replaced with symbols.
+ABSENT = (None, -1, "", b"", NIL)
+# A time field counts as a timestamp if it is this close to the current time.
+TIMESTAMP_DISTANCE_MAX_H = 10_000
+
+TOPIC_AUTHORIZATION_FAILED = 29
+DELETE_CONFIG = 1
+# In each field of an ACL filter, 1 means ANY.
+ALL_ACLS = {"ResourceTypeFilter": 1, "PatternTypeFilter": 1, "Operation": 1, "PermissionType": 1}
+
 _runs = itertools.count()
 
 
@@ -75,112 +103,126 @@ def new_prefix():
 
 
 class Session:
+    """The connections and the symbols of one sequence. All its names begin with `prefix`."""
+
     def __init__(self, cluster, prefix):
-        self.cluster, self.prefix, self.admin = cluster, prefix, cluster.connect()
-        self.connections, self.waiting, self.sent = {}, [], []
-        self.values, self.symbols = {}, {}
-        self.texts = {prefix: "$"}
+        self.cluster = cluster
+        self.prefix = prefix
+        self.admin = cluster.connect()
+        # The connections that the steps share, by node and user.
+        self.connections = {}
+        # The delayed steps that have no response yet, each paired with its connection.
+        self.waiting = []
+        self.sent = []
+
+        # The symbols that stand for a whole field: the value of each symbol, and the symbol of each
+        # pair of field name and value.
+        self.values = {}
+        self.symbols = {}
+        # The symbols that stand for a part of a string, by that part.
+        self.text_symbols = {prefix: "$"}
+
         for node in cluster.brokers:
-            self.texts[str(node.data_dir)] = f"<dir {node.id}>"
+            self.text_symbols[str(node.data_dir)] = f"<dir {node.id}>"
             for name in "port", "sasl_port", "controller_port":
-                self._bind("Port", getattr(node, name), f"<{name} {node.id}>")
-                self.texts[f":{getattr(node, name)}"] = f":<{name} {node.id}>"
-        self._topics()
+                port = getattr(node, name)
+                self._bind("Port", port, f"<{name} {node.id}>")
+                self.text_symbols[f":{port}"] = f":<{name} {node.id}>"
+        self._refresh_topics()
 
     def run(self, step, expected=()):
         """Returns the responses that this step causes, by the number of their step. Waits for those
         in `expected`.
         """
-        api, route = step["api"], (step.get("node", 1), step.get("user"))
         self.sent.append(step)
-        # A delayed response would block the shared connection.
-        if api in DELAYED:
-            connection = self.cluster.connect(*route)
-            connection.client_id = f"join{step['n']}".encode()
-            self.waiting.append((step, connection))
+        route = (step.get("node", 1), step.get("user"))
+
+        responses = []
+        if step["api"] in DELAYED:
+            self._send_delayed(step, route)
         else:
-            connection = self.connections[route] = self.connections.get(
-                route
-            ) or self.cluster.connect(*route)
-        connection.socket.sendall(
-            connection.frame(api, step["version"], self._resolve(step["request"]))
-        )
-        responses = [] if api in DELAYED else [(step, self._receive(step, connection))]
-        if responses and responses[0][1] in ("closed", "timeout"):
-            self.connections.pop(route).close()
-        if not SYNCHRONOUS.fullmatch(api):
-            self._settle(api)
-        for earlier, connection in list(self.waiting):
-            if str(earlier["n"]) in expected or select.select([connection.socket], [], [], 0)[0]:
-                self.waiting.remove((earlier, connection))
-                with closing(connection):
-                    responses.append((earlier, self._receive(earlier, connection)))
+            responses.append((step, self._call(step, route)))
+
+        if not SYNCHRONOUS.fullmatch(step["api"]):
+            self._wait_for_effects(step["api"])
+        responses += self._receive_delayed(expected)
+
         return {
             str(origin["n"]): self._abstract(response, "", origin) for origin, response in responses
         }
 
     def close(self):
         """Removes the state that later sequences would notice in spite of their prefix."""
-        call = self.admin.call
-        call(
-            "DeleteTopics",
-            5,
-            {
-                "TopicNames": [
-                    topic["Name"] for topic in self._topics() if not topic["IsInternal"]
-                ],
-                "TimeoutMs": 30_000,
-            },
-        )
-        call("DeleteGroups", 2, {"GroupsNames": [""]})
+        topics = [topic["Name"] for topic in self._refresh_topics() if not topic["IsInternal"]]
+        self.admin.call("DeleteTopics", 5, {"TopicNames": topics, "TimeoutMs": 30_000})
+        # The empty group id has no prefix.
+        self.admin.call("DeleteGroups", 2, {"GroupsNames": [""]})
         for step in self.sent:
-            request = step["request"]
-            if step["api"] == "CreateAcls":
-                call(
-                    "DeleteAcls",
-                    3,
-                    {
-                        "Filters": [
-                            {
-                                "ResourceTypeFilter": 1,
-                                "PatternTypeFilter": 1,
-                                "Operation": 1,
-                                "PermissionType": 1,
-                            }
-                        ]
-                    },
-                )
-            for entry in request["Entries"] if step["api"] == "AlterClientQuotas" else []:
-                call(
-                    step["api"],
-                    1,
-                    {
-                        "Entries": [
-                            self._resolve(entry)
-                            | {"Ops": [op | {"Remove": True} for op in entry["Ops"]]}
-                        ]
-                    },
-                )
-            for resource in request["Resources"] if step["api"].endswith("AlterConfigs") else []:
-                deletions = [
-                    {"Name": name, "ConfigOperation": 1}
-                    for name in {config["Name"] for config in resource["Configs"]}
-                ]
-                call(
-                    "IncrementalAlterConfigs",
-                    1,
-                    {"Resources": [self._resolve(resource) | {"Configs": deletions}]},
-                )
-        for connection in (
-            self.admin,
-            *self.connections.values(),
-            *(connection for _, connection in self.waiting),
-        ):
+            self._undo(step["api"], step["request"])
+
+        self.admin.close()
+        for connection in self.connections.values():
+            connection.close()
+        for _, connection in self.waiting:
             connection.close()
         self.cluster.wait_until_idle()
 
+    def _undo(self, api, request):
+        """Deletes the ACLs, quotas or configs that a request may have set."""
+        if api == "CreateAcls":
+            self.admin.call("DeleteAcls", 3, {"Filters": [ALL_ACLS]})
+        elif api == "AlterClientQuotas":
+            for entry in request["Entries"]:
+                removals = [operation | {"Remove": True} for operation in entry["Ops"]]
+                undone = self._resolve(entry) | {"Ops": removals}
+                self.admin.call(api, 1, {"Entries": [undone]})
+        elif api.endswith("AlterConfigs"):
+            for resource in request["Resources"]:
+                names = {config["Name"] for config in resource["Configs"]}
+                deletions = [{"Name": name, "ConfigOperation": DELETE_CONFIG} for name in names]
+                undone = self._resolve(resource) | {"Configs": deletions}
+                self.admin.call("IncrementalAlterConfigs", 1, {"Resources": [undone]})
+
+    # Sending and receiving
+
+    def _call(self, step, route):
+        """Sends the request on the shared connection of the route, and returns the response."""
+        if route not in self.connections:
+            self.connections[route] = self.cluster.connect(*route)
+        connection = self.connections[route]
+
+        self._send(step, connection)
+        response = self._receive(step, connection)
+        if response in ("closed", "timeout"):
+            self.connections.pop(route).close()
+        return response
+
+    def _send_delayed(self, step, route):
+        """Sends the request on a new connection, because it would block the shared one."""
+        connection = self.cluster.connect(*route)
+        connection.client_id = f"join{step['n']}".encode()
+        self.waiting.append((step, connection))
+        self._send(step, connection)
+
+    def _receive_delayed(self, expected):
+        """Returns the delayed responses that are expected or have arrived, each with its step."""
+        responses = []
+        for step, connection in list(self.waiting):
+            if str(step["n"]) in expected or _is_readable(connection):
+                self.waiting.remove((step, connection))
+                with closing(connection):
+                    responses.append((step, self._receive(step, connection)))
+        return responses
+
+    def _send(self, step, connection):
+        request = self._resolve(step["request"])
+        connection.socket.sendall(connection.frame(step["api"], step["version"], request))
+
     def _receive(self, step, connection):
+        """Returns the response, or "no response", "closed" or "timeout"."""
         try:
+            # With acks=0, a broker reports an error by closing the connection. Another request
+            # shows whether it has done so.
             if step["request"].get("Acks") == 0:
                 self.cluster.wait_until_idle()
                 return "no response" if connection.call("ApiVersions", 0, {}) else "closed"
@@ -190,137 +232,176 @@ class Session:
         except TimeoutError:
             return "timeout"
 
-    def _settle(self, api):
+    def _wait_for_effects(self, api):
         self.cluster.wait_until_idle()
-        if len(self.cluster.brokers) > 1 and api in (
-            "CreateTopics",
-            "CreatePartitions",
-            "AlterPartitionReassignments",
-            "ElectLeaders",
-            "EndTxn",
-            "InitProducerId",
-        ):
+        if len(self.cluster.brokers) > 1 and api in REPLICATED:
             # Only after replica.fetch.wait.max.ms do followers add a partition to their requests,
             # or get the end of a transaction from Kafka.
             for _ in range(3):
                 time.sleep(0.1)
                 self.cluster.wait_until_idle()
-        if api in ("CreateTopics", "Metadata", "StreamsGroupHeartbeat"):
-            self._topics()
+        if api in CREATES_TOPICS:
+            self._refresh_topics()
 
-    def _topics(self):
+    # Symbols
+
+    def _refresh_topics(self):
+        """Binds the symbols of all topic ids, and returns the topics of the Metadata response."""
         response = self.admin.call("Metadata", 12, {})
         assert response, f"{self.cluster.kind} has closed the connection"
-        topics = response["Topics"]
-        for topic in topics:
+
+        for topic in response["Topics"]:
             name = topic["Name"].replace(self.prefix, "$")
-            if (old := self.values.get(f"<id {name}>", topic["TopicId"])) != topic["TopicId"]:
-                self._bind("TopicId", old, f"<old id {name}>")
+            # A topic that was deleted and created again has a new id.
+            previous_id = self.values.get(f"<id {name}>")
+            if previous_id not in (None, topic["TopicId"]):
+                self._bind("TopicId", previous_id, f"<old id {name}>")
             self._bind("TopicId", topic["TopicId"], f"<id {name}>")
-        return topics
+        return response["Topics"]
 
     def _bind(self, key, value, symbol):
-        self.values[symbol], self.symbols[key, value] = value, symbol
+        self.values[symbol] = value
+        self.symbols[key, value] = symbol
 
     def _resolve(self, value, key=""):
-        """Replaces the symbols of a request."""
+        """Replaces the symbols of a request. `key` is the name of the field that has the value."""
         if isinstance(value, dict):
             return {name: self._resolve(inner, name) for name, inner in value.items()}
         if isinstance(value, list):
             items = [self._resolve(inner) for inner in value]
-            return b"".join(encode_batch(**item) for item in items) if key == "Records" else items
-        if not isinstance(value, str):
-            return value
-        if value in self.values:
-            return self.values[value]
-        if value.startswith("0x"):
-            return bytes.fromhex(value[2:].replace("$", self.prefix.encode().hex()))
-        if value.startswith(("<id ", "<old id ")):
-            unknown = hashlib.sha256((self.prefix + value).encode()).digest()[:16]
-            self.symbols["TopicId", unknown] = f"<unknown {value[1:]}"
-            return unknown
-        if value.startswith("<") and value[1:].split()[0] in IDS:
-            return IDS[value[1:].split()[0]]
-        for text, symbol in self.texts.items():
-            value = value.replace(symbol, text)
+            if key == "Records":
+                return b"".join(encode_batch(**description) for description in items)
+            return items
+        if isinstance(value, str):
+            return self._resolve_text(value)
         return value
+
+    def _resolve_text(self, text):
+        if text in self.values:
+            return self.values[text]
+        if text.startswith("0x"):
+            return bytes.fromhex(text.removeprefix("0x").replace("$", self.prefix.encode().hex()))
+
+        # A topic that does not exist gets an id that is derived from its symbol.
+        if text.startswith(("<id ", "<old id ")):
+            unknown_id = hashlib.sha256((self.prefix + text).encode()).digest()[:16]
+            self.symbols["TopicId", unknown_id] = "<unknown " + text.removeprefix("<")
+            return unknown_id
+        # Any other id that no response has bound gets its fallback value.
+        if text.startswith("<"):
+            key = text.removeprefix("<").split()[0]
+            if key in IDS:
+                return IDS[key]
+
+        for part, symbol in self.text_symbols.items():
+            text = text.replace(symbol, part)
+        return text
 
     def _abstract(self, value, key, step):
         """Replaces the ids and times of a response with symbols, and removes the groups and other
-        entries of earlier sequences.
+        entries of earlier sequences. `key` is the name of the field that has the value.
         """
         if key == "Records" and isinstance(value, bytes):
             value = decode_batches(value)
         if key.endswith("Assignment") and isinstance(value, bytes):
             value = decode_assignment(value)
+
         if isinstance(value, dict):
             return {name: self._abstract(inner, name, step) for name, inner in value.items()}
         if isinstance(value, list):
-            items = [
-                self._abstract(inner, key, step)
-                for inner in value
-                if not self._is_foreign(inner, step)
-            ]
-            if (
-                step["api"] == "DescribeTopicPartitions" and key == "Topics"
-            ):  # Unauthorized topics follow the others in any order.
-                return sorted(
-                    items, key=lambda topic: topic["Name"] if topic["ErrorCode"] == 29 else ""
-                )
-            return (
-                items
-                if key in ORDERED or f"{step['api']}.{key}" in ORDERED
-                else sorted(items, key=identity)
-            )
-        if value in (None, -1, "", b"", NIL):
+            items = []
+            for inner in value:
+                if not self._is_foreign(inner, step):
+                    items.append(self._abstract(inner, key, step))
+            return _in_comparable_order(items, step["api"], key)
+        return self._abstract_scalar(value, key, step)
+
+    def _abstract_scalar(self, value, key, step):
+        if value in ABSENT:
             return "0x" + value.hex() if isinstance(value, bytes) else value
-        if (
-            key in VARYING.get(step["api"], ())
-            or key == "TopicId"
-            and step["request"].get("validateOnly")
-        ):
+        if _varies(key, step):
             return "<any>"
-        if (
-            key in IDS
-            and (key, value) not in self.symbols
-            and value not in (0, IDS[key])
-            and (key != "MemberId" or re.fullmatch(r"[\w-]{22}", value))
-        ):
+
+        if self._is_new_id(key, value):
             self._bind(key, value, f"<{key} {step['n']}>")
         if (key, value) in self.symbols:
             return self.symbols[key, value]
+
         if isinstance(value, bytes):
             return "0x" + value.hex().replace(self.prefix.encode().hex(), "$")
         if isinstance(value, str):
             return self._abstract_text(value)
-        if "Time" in key and abs(hours := round((value / 1000 - time.time()) / 3600)) < 10_000:
-            return f"<now{hours:+}h>"
+        if "Time" in key:
+            hours_from_now = round((value / 1000 - time.time()) / 3600)
+            if abs(hours_from_now) < TIMESTAMP_DISTANCE_MAX_H:
+                return f"<now{hours_from_now:+}h>"
         return value
 
-    def _abstract_text(self, value):
-        if (member := GENERATED_MEMBER.fullmatch(value)) and value not in self.texts:
-            earlier = sum(symbol.startswith(member[1] + "-<") for symbol in self.texts.values())
-            self.texts[value] = f"{member[1]}-<{1 + earlier}>"
-        for text, symbol in self.texts.items():
-            value = value.replace(text, symbol)
-        return value
+    def _is_new_id(self, key, value):
+        """Returns whether the value is an id that the cluster has chosen and that has no symbol."""
+        if key not in IDS or (key, value) in self.symbols:
+            return False
+        if value in (0, IDS[key]):
+            return False
+        # _abstract_text() handles the member ids that the coordinator generates with a prefix.
+        if key == "MemberId":
+            return UUID_MEMBER.fullmatch(value) is not None
+        return True
+
+    def _abstract_text(self, text):
+        member = GENERATED_MEMBER.fullmatch(text)
+        if member and text not in self.text_symbols:
+            start = f"{member[1]}-<"
+            earlier = [symbol for symbol in self.text_symbols.values() if symbol.startswith(start)]
+            self.text_symbols[text] = f"{start}{len(earlier) + 1}>"
+
+        for part, symbol in self.text_symbols.items():
+            text = text.replace(part, symbol)
+        return text
 
     def _is_foreign(self, entry, step):
-        names = (
-            [name for name in entry.values() if isinstance(name, str)]
-            if isinstance(entry, dict)
-            else []
-        )
-        if isinstance(entry, dict) and "TokenId" in entry:
+        """Returns whether this entry of a list belongs to an earlier sequence."""
+        if not isinstance(entry, dict):
+            return False
+        if "TokenId" in entry:
             return ("TokenId", entry["TokenId"]) not in self.symbols
-        # The sizes of the internal topics include the records of earlier sequences.
-        return any(
-            ANY_PREFIX.match(name)
-            and self.prefix not in name
-            or step["api"] == "DescribeLogDirs"
-            and name.startswith("__")
-            for name in names
-        )
+
+        names = [value for value in entry.values() if isinstance(value, str)]
+        for name in names:
+            if ANY_PREFIX.match(name) and self.prefix not in name:
+                return True
+            # The sizes of the internal topics include the records of earlier sequences.
+            if step["api"] == "DescribeLogDirs" and name.startswith("__"):
+                return True
+        return False
+
+
+def _is_readable(connection):
+    readable, _, _ = select.select([connection.socket], [], [], 0)
+    return bool(readable)
+
+
+def _varies(key, step):
+    """Returns whether only the presence of this field is compared."""
+    if key in VARYING.get(step["api"], ()):
+        return True
+    # A topic that was only validated has an id that nothing else refers to.
+    return key == "TopicId" and step["request"].get("validateOnly")
+
+
+def _in_comparable_order(items, api, key):
+    if api == "DescribeTopicPartitions" and key == "Topics":
+        return sorted(items, key=_unauthorized_last)
+    if key in ORDERED or f"{api}.{key}" in ORDERED:
+        return items
+    return sorted(items, key=identity)
+
+
+def _unauthorized_last(topic):
+    """The sort key of a described topic. Unauthorized topics follow the others in any order, so
+    only they are sorted by name.
+    """
+    return topic["Name"] if topic["ErrorCode"] == TOPIC_AUTHORIZATION_FAILED else ""
 
 
 def identity(entry):
@@ -328,10 +409,5 @@ def identity(entry):
     others does not change the order.
     """
     fields = entry.items() if isinstance(entry, dict) else ()
-    return repr(
-        [
-            value
-            for name, value in fields
-            if re.search("(Name|Id|Index|Key|Topic|Partition|Entity|User|Type)$", name)
-        ]
-    ), repr(entry)
+    identifying = [value for name, value in fields if IDENTIFYING_FIELD.search(name)]
+    return repr(identifying), repr(entry)

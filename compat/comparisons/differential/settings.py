@@ -1,5 +1,8 @@
-"""Generates configurations: the number of nodes, the options of `format`, and the changes to BASE,
-in which None removes a setting.
+"""Generates the configurations of the clusters that the differential tests compare.
+
+A configuration is a dict with up to three keys. "nodes" is the number of nodes, "format" has the
+options of the command `format`, and "settings" has the changes to BASE, in which None removes a
+setting. BASE consists of REQUIRED, and of OPTIONAL, whose settings a configuration may remove.
 """
 
 import re
@@ -113,57 +116,89 @@ NOT_GENERATED = re.compile(
 )
 
 
+DEFINITIONS_FILE = ROOT / "src/core/config/testdata/kafka-configs.txt"
+
+
+def generate_config(random):
+    settings = {key: None for key in OPTIONAL if random.random() < 0.03}
+    settings |= _pick_settings(random, _variable_broker_settings(), probability=0.02)
+    settings |= _pick_settings(random, NOTICEABLE, probability=0.1)
+    if random.random() < 0.35:
+        settings |= AUTHORIZER
+
+    if random.random() < 0.15:
+        config = {"nodes": 3, "settings": settings | SEVERAL_NODES}
+    else:
+        config = {"settings": settings}
+
+    if random.random() < 0.25:
+        config["format"] = random.choice(FORMATS)
+    return config
+
+
+def simpler_configs(config):
+    """Returns the configurations that shrinking tries: the default one, and this one with only the
+    settings that its authorizer and its number of nodes need.
+    """
+    essential = {}
+    if "super.users" in config.get("settings", {}):
+        essential |= AUTHORIZER
+    if "nodes" in config:
+        essential |= SEVERAL_NODES
+
+    reduced = config | {"settings": essential}
+    without_empty_parts = {key: value for key, value in reduced.items() if value}
+    return [{}, without_empty_parts]
+
+
+def _pick_settings(random, values_by_key, probability):
+    """Selects each key with this probability, and gives it one of its values."""
+    settings = {}
+    for key, values in values_by_key.items():
+        if random.random() < probability:
+            settings[key] = random.choice(values)
+    return settings
+
+
+def _variable_broker_settings():
+    return {
+        key: values
+        for key, values in definitions("broker").items()
+        if key not in BASE and len(values) > 1 and "protocol" not in key
+    }
+
+
 @cache
 def definitions(scope):
     """Returns plausible values for each public setting of Apache Kafka in this scope, derived from
     its type and default.
     """
-    rows = (
-        line.split("|")
-        for line in (ROOT / "src/core/config/testdata/kafka-configs.txt").read_text().splitlines()
-    )
-    return {
-        row[1]: _values(*row[2:5])
-        for row in rows
-        if row[0] == scope
-        and row[-2] == "-"
-        and row[3] != "~"
-        and not NOT_GENERATED.fullmatch(row[1])
-    }
+    values_by_key = {}
+    for line in DEFINITIONS_FILE.read_text().splitlines():
+        if not line.startswith(f"{scope}|"):
+            continue
+
+        _scope, key, type_name, default, valid, *_, internal, _update_mode = line.split("|")
+        # The file has "-" for an attribute that does not apply, and "~" for null.
+        is_public = internal == "-"
+        has_default = default != "~"
+        if is_public and has_default and not NOT_GENERATED.fullmatch(key):
+            values_by_key[key] = _plausible_values(type_name, default, valid)
+    return values_by_key
 
 
-def _values(type_name, default, valid):
+def _plausible_values(type_name, default, valid):
     if type_name == "BOOLEAN":
         return ["true", "false"]
+
     if type_name in ("INT", "LONG") and default.isdigit():
-        return [default, str(int(default) + 1 if int(default) < 1 << 30 else int(default) - 1)]
-    choices = re.match(r"\[([\w, ]+)\]", valid)
-    return choices[1].split(", ") if choices and type_name == "STRING" else [default]
+        number = int(default)
+        # A large default may be the maximum of its type.
+        neighbour = number + 1 if number < (1 << 30) else number - 1
+        return [default, str(neighbour)]
 
-
-def generate_config(random):
-    scalars = {
-        key: values
-        for key, values in definitions("broker").items()
-        if key not in BASE and len(values) > 1 and "protocol" not in key
-    }
-    settings = {key: None for key in OPTIONAL if random.random() < 0.03}
-    for table, share in (scalars, 0.02), (NOTICEABLE, 0.1):
-        settings |= {
-            key: random.choice(values) for key, values in table.items() if random.random() < share
-        }
-    if random.random() < 0.35:
-        settings |= AUTHORIZER
-    config = (
-        {"nodes": 3, "settings": settings | SEVERAL_NODES}
-        if random.random() < 0.15
-        else {"settings": settings}
-    )
-    return config | ({"format": random.choice(FORMATS)} if random.random() < 0.25 else {})
-
-
-def simpler_configs(config):
-    """Returns the configurations that shrinking tries, the simplest first."""
-    settings = AUTHORIZER if "super.users" in config.get("settings", {}) else {}
-    settings = settings | (SEVERAL_NODES if "nodes" in config else {})
-    return [{}, {key: value for key, value in (config | {"settings": settings}).items() if value}]
+    # The valid values of an enumeration look like "[a, b]".
+    enumeration = re.match(r"\[([\w, ]+)\]", valid)
+    if enumeration and type_name == "STRING":
+        return enumeration[1].split(", ")
+    return [default]

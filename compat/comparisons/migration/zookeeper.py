@@ -20,8 +20,12 @@ from compat.lib.toolchains import older_kafka
 DIGEST = "org.apache.zookeeper.server.auth.DigestLoginModule required"
 NODE_LOGIN = f'{PLAIN} username="node" password="node-secret" user_node="node-secret"'
 
+# The records that a transaction of Application.java writes to the topics `events` and `moving`.
+RECORDS_PER_COMMIT = 20
+
 
 def write(path, settings):
+    """Writes a properties file, and returns its path."""
     path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
     return path
 
@@ -33,67 +37,84 @@ def program(name, *arguments, options=()):
 
 
 class ZooKeeper(Beside):
-    """The server that comes with a release. `security` may contain "tls", and "digest" or
-    "kerberos". Brokers need `settings` and `options`.
+    """The ZooKeeper server that comes with a release of Apache Kafka. `security` may contain "tls",
+    and "digest" or "kerberos".
+
+    To connect, a broker needs the properties in `settings` and the JVM options in `options`.
     """
 
     def __init__(self, ctx, release, security=()):
-        (port,) = free_ports(1)
-        self.address = f"localhost:{port}"
-        self.settings, self.options = {"zookeeper.connect": f"{self.address}/kafka/main"}, []
-        own = {
-            "dataDir": ctx.work_dir / "zookeeper",
+        (self.port,) = free_ports(1)
+        self.address = f"localhost:{self.port}"
+        self.data_dir = ctx.work_dir / "zookeeper"
+        self.log_path = ctx.work_dir / "zookeeper.log"
+
+        self.settings = {"zookeeper.connect": f"{self.address}/kafka/main"}
+        self.options = []
+        self._zoo_cfg = {
+            "dataDir": self.data_dir,
             "admin.enableServer": "false",
             "forceSync": "no",
             "tickTime": 1000,
         }
         if "tls" in security:
-            authority = Authority(ctx.work_dir, "zookeeper")
-            own |= {
-                "secureClientPort": port,
-                "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
-                "ssl.keyStore.location": authority.key_store,
-                "ssl.trustStore.location": authority.trust_store,
-            }
-            self.settings |= {
-                "zookeeper.ssl.client.enable": "true",
-                "zookeeper.clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
-                "zookeeper.ssl.keystore.location": authority.key_store,
-                "zookeeper.ssl.truststore.location": authority.trust_store,
-            }
+            self._enable_tls(ctx)
         else:
-            own |= {"clientPort": port, "clientPortAddress": "127.0.0.1"}
-        if {"digest", "kerberos"} & set(security):
-            server, client = (
-                f'{DIGEST} user_kafka="zk-secret";',
-                f'{DIGEST} username="kafka" password="zk-secret";',
+            self._zoo_cfg |= {"clientPort": self.port, "clientPortAddress": "127.0.0.1"}
+        if "kerberos" in security:
+            self._enable_kerberos(ctx)
+        elif "digest" in security:
+            self._enable_sasl(
+                ctx,
+                server_login=f'{DIGEST} user_kafka="zk-secret";',
+                client_login=f'{DIGEST} username="kafka" password="zk-secret";',
             )
-            if "kerberos" in security:
-                kdc, names = Kdc(ctx), ("zookeeper/localhost", "kafka")
-                kdc.add(*names)
-                server, client = (kdc.login(name, kdc.keytab(name)) for name in names)
-                self.options.append(kdc.java)
-            jaas = ctx.work_dir / "jaas.conf"
-            jaas.write_text(f"Server {{ {server} }};\nClient {{ {client} }};\n")
-            self.options.append(f"-Djava.security.auth.login.config={jaas}")
-            self.settings["zookeeper.set.acl"] = "true"
-            own["authProvider.1"] = "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
-        main = "org.apache.zookeeper.server.ZooKeeperServerMain"
+
         self.command = java_command(
             "-Xmx256m",
             *self.options,
             "-cp",
             f"{older_kafka(release)}/*",
-            main,
-            write(ctx.work_dir / "zoo.cfg", own),
-        )
-        self.port, self.data_dir, self.log_path = (
-            port,
-            own["dataDir"],
-            ctx.work_dir / "zookeeper.log",
+            "org.apache.zookeeper.server.ZooKeeperServerMain",
+            write(ctx.work_dir / "zoo.cfg", self._zoo_cfg),
         )
         ctx.processes.append(self)
         self.start()
+
+    def _enable_tls(self, ctx):
+        authority = Authority(ctx.work_dir, "zookeeper")
+        self._zoo_cfg |= {
+            "secureClientPort": self.port,
+            "serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory",
+            "ssl.keyStore.location": authority.key_store,
+            "ssl.trustStore.location": authority.trust_store,
+        }
+        self.settings |= {
+            "zookeeper.ssl.client.enable": "true",
+            "zookeeper.clientCnxnSocket": "org.apache.zookeeper.ClientCnxnSocketNetty",
+            "zookeeper.ssl.keystore.location": authority.key_store,
+            "zookeeper.ssl.truststore.location": authority.trust_store,
+        }
+
+    def _enable_kerberos(self, ctx):
+        server, client = "zookeeper/localhost", "kafka"
+        kdc = Kdc(ctx)
+        kdc.add(server, client)
+        self.options.append(kdc.java)
+        self._enable_sasl(
+            ctx,
+            server_login=kdc.login(server, kdc.keytab(server)),
+            client_login=kdc.login(client, kdc.keytab(client)),
+        )
+
+    def _enable_sasl(self, ctx, server_login, client_login):
+        jaas = ctx.work_dir / "jaas.conf"
+        jaas.write_text(f"Server {{ {server_login} }};\nClient {{ {client_login} }};\n")
+        self.options.append(f"-Djava.security.auth.login.config={jaas}")
+        self.settings["zookeeper.set.acl"] = "true"
+        self._zoo_cfg["authProvider.1"] = (
+            "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
+        )
 
     def start(self):
         with open(self.log_path, "ab") as log:
@@ -102,13 +123,17 @@ class ZooKeeper(Beside):
 
 
 class Node(Broker):
-    """A broker that starts with `config`, at first its configuration for ZooKeeper."""
+    """A broker that starts with the properties file `config`. At first this is `old_config`, which
+    uses ZooKeeper. `new_config` is the path for its KRaft configuration.
+    """
 
     def __init__(self, ctx, release, zookeeper, node_id, settings):
         super().__init__(
             "kafka", ctx.work_dir / f"node-{node_id}", ctx.tools, log_dirs=2, heap="-Xmx256m"
         )
-        self.ctx, self.id, self.jars = ctx, node_id, older_kafka(release)
+        self.ctx = ctx
+        self.id = node_id
+        self.jars = older_kafka(release)
         self.internal = f"localhost:{free_ports(1)[0]}"
         self.env = {"KAFKA_OPTS": " ".join(zookeeper.options)}
         self.settings = {
@@ -137,7 +162,9 @@ class Node(Broker):
             "log.cleaner.dedupe.buffer.size": 8 << 20,
             **settings,
         }
-        self.config = self.old_config = write(self.work_dir / "server.properties", self.settings)
+
+        self.old_config = write(self.work_dir / "server.properties", self.settings)
+        self.config = self.old_config
         self.new_config = self.work_dir / "kraft.properties"
         ctx.register_broker(self)
 
@@ -167,13 +194,12 @@ def start(brokers, controllers=()):
 
 def wait_in_sync(ctx, node):
     def is_in_sync():
-        rows = re.findall(
-            r"Leader: (\S+)\s+Replicas: ([\d,]+)\s+Isr: ([\d,]*)",
-            ctx.tool("kafka-topics", "--describe", broker=node).out,
-        )
-        return rows and all(
-            leader != "none" and sorted(replicas) == sorted(isr) for leader, replicas, isr in rows
-        )
+        description = ctx.tool("kafka-topics", "--describe", broker=node).out
+        rows = re.findall(r"Leader: (\S+)\s+Replicas: ([\d,]+)\s+Isr: ([\d,]*)", description)
+        for leader, replicas, isr in rows:
+            if leader == "none" or sorted(replicas.split(",")) != sorted(isr.split(",")):
+                return False
+        return bool(rows)
 
     eventually(is_in_sync, "all replicas are in sync", timeout_s=60, interval_s=1)
 
@@ -208,6 +234,7 @@ class Application(Beside):
         self.run("create")
 
     def run(self, *commands):
+        """Executes the commands, and returns their output. That of each ends with "done"."""
         lines = []
         for command in commands:
             print(command, file=self.process.stdin, flush=True)
@@ -220,12 +247,15 @@ class Application(Beside):
     def read(self):
         """Returns the records and offsets once each committed transaction is visible."""
 
-        def complete():
+        def read_if_complete():
             lines = self.run("read")
-            return (
-                sum(line.startswith(("events ", "moving ")) for line in lines) == 20 * self.commits
-                and lines == self.run("read")
-                and lines
-            )
+            records = [line for line in lines if line.startswith(("events ", "moving "))]
+            if len(records) != RECORDS_PER_COMMIT * self.commits:
+                return None
+            # The other topic and the offsets may get their transaction markers later.
+            is_stable = lines == self.run("read")
+            return lines if is_stable else None
 
-        return eventually(complete, "exactly the committed records are visible", timeout_s=30)
+        return eventually(
+            read_if_complete, "exactly the committed records are visible", timeout_s=30
+        )

@@ -8,7 +8,7 @@ from compat.lib.paths import KAFKA_HOME
 
 # Fields whose values are specific to a node. Whether a value is missing (-1, empty, null) is still
 # compared.
-OWN = {
+NODE_SPECIFIC_FIELDS = {
     "Port",
     "ClusterId",
     "ReplicaDirectoryId",
@@ -26,26 +26,42 @@ OWN = {
     "TopicId",
 }
 ABSENT = (-1, "", NIL, None)
-WORDS = {"ErrorMessage", "AcknowledgeErrorMessage", "BatchIndexErrorMessage", "StatusDetail"}
-RETRIED = {14, 15, 16}
+MESSAGE_FIELDS = {
+    "ErrorMessage",
+    "AcknowledgeErrorMessage",
+    "BatchIndexErrorMessage",
+    "StatusDetail",
+}
+# COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
+RETRIED_ERRORS = {14, 15, 16}
+# The `UpgradeType` of UpdateFeatures for a downgrade that loses no metadata.
+SAFE_DOWNGRADE = 2
 
 
 class Pair:
-    """Apache Kafka and the broker under test. Connections start at the address `source`, if it is
-    set. Of the lists in `counted`, only the length is compared. Of error messages, the result of
-    `text` is compared, by default whether there is a message.
+    """Two brokers, called sides: side 0 is Apache Kafka, and side 1 is the broker under test.
+
+    ask() collects the differences between their responses, and expect_no_differences() reports
+    them. The options are:
+
+    - `source` is the local address of the connections.
+    - `counted` names the list fields of which only the length is compared.
+    - `text` maps an error message to the value that is compared. By default, all are equal.
     """
 
     def __init__(self, addresses, source=None, counted=(), text=lambda message: "words"):
-        self.schemas, self.addresses, self.source, self.counted = (
-            Schemas(KAFKA_HOME / "libs"),
-            addresses,
-            source,
-            counted,
-        )
+        self.schemas = Schemas(KAFKA_HOME / "libs")
+        self.addresses = addresses
+        self.source = source
+        self.counted = counted
+        self.text = text
+
         self.connections = [self._connect(side) for side in (0, 1)]
+        # For each side, the ids of its topics by name.
         self.ids = [{}, {}]
-        self.compared, self.differences, self.text = 0, [], text
+
+        self.compared = 0
+        self.differences = []
 
     def ask(self, api, message, versions=None, note=""):
         """Compares the responses in these versions, by default in all. `message` may be a function
@@ -57,11 +73,11 @@ class Pair:
             for side in (0, 1):
                 request = message(self.ids[side]) if callable(message) else message
                 answers.append(self.settled(side, api, version, request))
+
             self.compared += 1
-            self.differences += [
-                f"{api} {version} {note}: {found}"
-                for found in _differences("", *map(self._plain, answers))
-            ]
+            kafka, ours = map(self._comparable, answers)
+            for difference in _differences("", kafka, ours):
+                self.differences.append(f"{api} {version} {note}: {difference}")
 
     def create(self, name, partitions=1):
         topic = {"Name": name, "NumPartitions": partitions, "ReplicationFactor": 1}
@@ -84,11 +100,8 @@ class Pair:
             )
 
         expect(all(map(is_enabled, self.connections)), f"{name} is not enabled on both brokers")
-        self.ask(
-            "UpdateFeatures",
-            {"FeatureUpdates": [{"Feature": name, "MaxVersionLevel": 0, "UpgradeType": 2}]},
-            [2],
-        )
+        update = {"Feature": name, "MaxVersionLevel": 0, "UpgradeType": SAFE_DOWNGRADE}
+        self.ask("UpdateFeatures", {"FeatureUpdates": [update]}, versions=[2])
         eventually(
             lambda: not any(map(is_enabled, self.connections)), f"both brokers disable {name}"
         )
@@ -100,19 +113,24 @@ class Pair:
             f"{len(self.differences)} differences in {self.compared} answers:\n{shown}",
         )
 
-    def _plain(self, value, key=""):
+    def _comparable(self, value, key=""):
+        """Removes from a response what may differ between the brokers. `key` is the name of the
+        field that has the value.
+        """
         if isinstance(value, dict):
-            return {name: self._plain(inner, name) for name, inner in value.items()}
+            return {name: self._comparable(inner, name) for name, inner in value.items()}
+
         if isinstance(value, list):
-            is_counted = key in self.counted and not any(isinstance(inner, dict) for inner in value)
-            return (
-                len(value)
-                if is_counted
-                else sorted((self._plain(inner, key) for inner in value), key=repr)
-            )
-        if key in WORDS:
-            return self.text(value) if value else value
-        return f"<{key}>" if key in OWN and value not in ABSENT else value
+            has_structs = any(isinstance(inner, dict) for inner in value)
+            if key in self.counted and not has_structs:
+                return len(value)
+            return sorted((self._comparable(inner, key) for inner in value), key=repr)
+
+        if key in MESSAGE_FIELDS and value:
+            return self.text(value)
+        if key in NODE_SPECIFIC_FIELDS and value not in ABSENT:
+            return f"<{key}>"
+        return value
 
     def _connect(self, side):
         return Connection(self.schemas, self.addresses[side], source=self.source)
@@ -125,36 +143,31 @@ class Pair:
                 self.connections[side].close()
                 self.connections[side] = self._connect(side)
                 return "the connection was closed"
-            if not RETRIED & set(_codes(answer)):
+            if RETRIED_ERRORS.isdisjoint(_error_codes(answer)):
                 return answer
             time.sleep(0.2)
         return answer
 
 
-def _codes(value):
+def _error_codes(value):
+    """Yields the error codes at all levels of a response."""
     if isinstance(value, dict):
         for key, inner in value.items():
             if key == "ErrorCode":
                 yield inner
-            yield from _codes(inner)
+            yield from _error_codes(inner)
     elif isinstance(value, list):
         for inner in value:
-            yield from _codes(inner)
+            yield from _error_codes(inner)
 
 
 def _differences(path, kafka, ours):
+    """Yields a description of each difference. `path` is the place of the values in a response."""
     if isinstance(kafka, dict) and isinstance(ours, dict):
-        return [
-            found for key in kafka for found in _differences(f"{path}.{key}", kafka[key], ours[key])
-        ]
-    if isinstance(kafka, list) and isinstance(ours, list) and len(kafka) == len(ours):
-        return [
-            found
-            for i, both in enumerate(zip(kafka, ours, strict=False))
-            for found in _differences(f"{path}[{i}]", *both)
-        ]
-    return (
-        []
-        if kafka == ours
-        else [f"{path} is {str(ours)[:200]}, with Apache Kafka {str(kafka)[:200]}"]
-    )
+        for key in kafka:
+            yield from _differences(f"{path}.{key}", kafka[key], ours[key])
+    elif isinstance(kafka, list) and isinstance(ours, list) and len(kafka) == len(ours):
+        for index in range(len(kafka)):
+            yield from _differences(f"{path}[{index}]", kafka[index], ours[index])
+    elif kafka != ours:
+        yield f"{path} is {str(ours)[:200]}, with Apache Kafka {str(kafka)[:200]}"

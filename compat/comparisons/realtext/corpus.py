@@ -9,6 +9,7 @@ to compat/target/realtext/, beside its sha256.
 
 import hashlib
 import io
+import itertools
 import json
 import subprocess
 import sysconfig
@@ -40,10 +41,12 @@ SUFFIXES = (
     ".css",
 )
 CORPUS = TARGET / "realtext"
+FILES_PER_TURN = 100
 
 
 def shares():
-    """The shares as {"path", "bytes", "sha256", "lines", ...}, made when they are not there yet.
+    """Returns a dict for each share, with its "path", "bytes", "sha256" and "lines". Writes the
+    shares if they do not exist yet.
 
     "filled_sha256" and "filled_lines" are of the share without its empty lines, which kcat does not
     send.
@@ -56,33 +59,35 @@ def _shares():
     index = CORPUS / "index.json"
     if index.exists():
         return [{**share, "path": Path(share["path"])} for share in json.loads(index.read_text())]
+
     CORPUS.mkdir(parents=True, exist_ok=True)
-    texts, made = Texts(), []
-    for number in range(SHARES):
-        path = CORPUS / f"share-{number}.txt"
-        made.append(write_share(path, texts))
-    index.write_text(json.dumps(made, default=str, indent=1))
-    return made
+    texts = unique_texts(all_files())
+    written = [write_share(CORPUS / f"share-{number}.txt", texts) for number in range(SHARES)]
+    index.write_text(json.dumps(written, default=str, indent=1))
+    return written
 
 
 def write_share(path, texts):
+    """Writes the next texts of the iterator until the share is full, and returns its dict."""
     digest, filled_digest = hashlib.sha256(), hashlib.sha256()
     size = lines = filled_lines = 0
     with open(path, "wb") as out:
         while size < SHARE_BYTES:
-            text = texts.next()
+            text = next(texts, None)
             if text is None:
                 raise AssertionError(
                     f"only {size} of {SHARE_BYTES} bytes are left for {path.name}: the machine has"
                     " too few of the sources named in corpus.py"
                 )
+
             out.write(text)
             digest.update(text)
             size += len(text)
             lines += text.count(b"\n")
-            filled = b"".join(line for line in io.BytesIO(text) if line != b"\n")
-            filled_digest.update(filled)
-            filled_lines += filled.count(b"\n")
+
+            non_empty_lines = [line for line in io.BytesIO(text) if line != b"\n"]
+            filled_digest.update(b"".join(non_empty_lines))
+            filled_lines += len(non_empty_lines)
     return {
         "path": path,
         "bytes": size,
@@ -93,26 +98,23 @@ def write_share(path, texts):
     }
 
 
-class Texts:
-    """All suitable files without duplicates, as lines that end with a newline."""
+def unique_texts(files):
+    """Yields the text of each suitable file, without duplicates."""
+    seen = set()
+    for raw in files:
+        text = as_lines(raw)
+        if text is None:
+            continue
 
-    def __init__(self):
-        self.files = all_files()
-        self.seen = set()
-
-    def next(self):
-        for raw in self.files:
-            text = as_lines(raw)
-            digest = hashlib.sha256(text).digest() if text else None
-            if text and digest not in self.seen:
-                self.seen.add(digest)
-                return text
-        return None
+        digest = hashlib.sha256(text).digest()
+        if digest not in seen:
+            seen.add(digest)
+            yield text
 
 
 def as_lines(raw):
-    """Returns the text, or None for binary content. Line endings are unified, because console
-    producers end a line at CR, LF and CR LF.
+    """Returns the text with a newline at its end, or None for binary content or too long lines.
+    Carriage returns are removed, because console producers end a line at CR, LF and CR LF.
     """
     try:
         raw.decode("utf-8")
@@ -125,7 +127,9 @@ def as_lines(raw):
 
 
 def all_files():
-    # Take files from the libraries in turn, so that each part of the text contains some of each.
+    """Yields the content of each file. Takes files from the libraries in turn, so that each part of
+    the text contains some of each.
+    """
     sources = [
         jar_files(),
         folder_files(go_root() / "src"),
@@ -133,12 +137,10 @@ def all_files():
     ]
     while sources:
         for source in list(sources):
-            for _ in range(100):
-                raw = next(source, None)
-                if raw is None:
-                    sources.remove(source)
-                    break
-                yield raw
+            files = list(itertools.islice(source, FILES_PER_TURN))
+            yield from files
+            if len(files) < FILES_PER_TURN:
+                sources.remove(source)
 
 
 def jar_files():
@@ -174,8 +176,5 @@ def folder_files(folder):
 
 
 def go_root():
-    return Path(
-        subprocess.run(
-            ["go", "env", "GOROOT"], check=True, capture_output=True, text=True
-        ).stdout.strip()
-    )
+    done = subprocess.run(["go", "env", "GOROOT"], check=True, capture_output=True, text=True)
+    return Path(done.stdout.strip())

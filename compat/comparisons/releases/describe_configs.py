@@ -1,8 +1,6 @@
 """Records the DescribeConfigs responses of Apache Kafka that src/core/config/describe_kafka.rs
 expects from Ottla.
 """
-# The functions that loops define are called in the same iteration.
-# ruff: noqa: B023
 
 import re
 import shutil
@@ -10,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 from compat.lib.kafka_codec import Connection, Schemas
@@ -17,6 +16,9 @@ from compat.lib.kafka_codec import Connection, Schemas
 JAVA = ("java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp")
 TIMEOUT_S = 180
 RESOURCE_TYPES = {"TOPIC": 2, "BROKER": 4, "CLIENT_METRICS": 16, "GROUP": 32}
+CLUSTER_ID = "AAAAAAAAAAAAAAAAAAAA_g"
+SET_CONFIG = 0
+# The names of the values of `ConfigSource` and `ConfigType`, in the order of their ids.
 SOURCES = (
     "UNKNOWN",
     "DYNAMIC_TOPIC_CONFIG",
@@ -71,42 +73,40 @@ def record(libs, properties):
     resource.
     """
     settings = properties.read_text()
-    address, data = (
-        re.search(r"^listeners=PLAINTEXT://([^,]+)", settings, re.MULTILINE)[1],
-        Path(re.search(r"^log.dirs=(.+)", settings, re.MULTILINE)[1]),
-    )
-    if data.exists():
-        sys.exit(f"{data} exists, but {properties.name} needs it as a new log directory")
+    address = re.search(r"^listeners=PLAINTEXT://([^,]+)", settings, re.MULTILINE)[1]
+    data_dir = Path(re.search(r"^log.dirs=(.+)", settings, re.MULTILINE)[1])
+    if data_dir.exists():
+        sys.exit(f"{data_dir} exists, but {properties.name} needs it as a new log directory")
+
     with tempfile.TemporaryFile("w+") as log:
-        java, output = (*JAVA, f"{libs}/*"), {"stdout": log, "stderr": log}
         try:
-            subprocess.run(
-                [
-                    *java,
-                    "kafka.tools.StorageTool",
-                    "format",
-                    "-t",
-                    "A" * 20 + "_g",
-                    "--standalone",
-                    "-c",
-                    properties,
-                ],
-                check=True,
-                **output,
-            )
-            with subprocess.Popen([*java, "kafka.Kafka", properties], **output) as broker:
-                try:
-                    return _describe(_eventually(lambda: Connection(Schemas(libs), address)))
-                finally:
-                    broker.kill()
+            return _describe_new_broker(libs, properties, address, log)
         except (AssertionError, OSError, subprocess.CalledProcessError) as error:
             log.seek(0)
             sys.exit(f"failed to record DescribeConfigs: {error}\n{log.read()[-3000:]}")
         finally:
-            shutil.rmtree(data, ignore_errors=True)
+            shutil.rmtree(data_dir, ignore_errors=True)
+
+
+def _describe_new_broker(libs, properties, address, log):
+    java = (*JAVA, f"{libs}/*")
+    format_arguments = ["format", "-t", CLUSTER_ID, "--standalone", "-c", properties]
+    subprocess.run(
+        [*java, "kafka.tools.StorageTool", *format_arguments], check=True, stdout=log, stderr=log
+    )
+
+    with subprocess.Popen([*java, "kafka.Kafka", properties], stdout=log, stderr=log) as broker:
+        try:
+            connection = _eventually(lambda: Connection(Schemas(libs), address))
+            _create_topics(connection)
+            _set_dynamic_values(connection)
+            return _describe_resources(connection)
+        finally:
+            broker.kill()
 
 
 def _eventually(attempt):
+    """Repeats the function while it fails an assertion or cannot reach the broker."""
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         try:
@@ -122,7 +122,7 @@ def _resource(name):
     return {"ResourceType": RESOURCE_TYPES[kind], "ResourceName": name}
 
 
-def _describe(connection):
+def _create_topics(connection):
     topics = [
         {"Name": name.removeprefix("TOPIC:"), "NumPartitions": 1, "ReplicationFactor": 1}
         for name in RESOURCES
@@ -130,21 +130,34 @@ def _describe(connection):
     ]
     created = connection.call("CreateTopics", 7, {"Topics": topics, "timeoutMs": 30_000})
     assert not any(topic["ErrorCode"] for topic in created["Topics"]), created
+
+
+def _set_dynamic_values(connection):
     for name, values in RESOURCES.items():
         configs = [
-            {"Name": key, "ConfigOperation": 0, "Value": value} for key, value in values.items()
+            {"Name": key, "ConfigOperation": SET_CONFIG, "Value": value}
+            for key, value in values.items()
         ]
         altered = connection.call(
             "IncrementalAlterConfigs", 1, {"Resources": [{**_resource(name), "Configs": configs}]}
         )
         assert altered["Responses"][0]["ErrorCode"] == 0, altered
+
+
+def _describe_resources(connection):
     # The broker applies the changes in order, after it has responded. When the last one is visible,
     # all are.
-    _eventually(lambda: _rows(connection, [*RESOURCES][-1]))
-    return [row for name in RESOURCES for row in _eventually(lambda: _rows(connection, name))]
+    last_resource = list(RESOURCES)[-1]
+    _eventually(partial(_rows, connection, last_resource))
+
+    rows = []
+    for resource in RESOURCES:
+        rows += _eventually(partial(_rows, connection, resource))
+    return rows
 
 
 def _rows(connection, resource):
+    """Returns the rows of a resource. Fails while the broker lacks some of its dynamic values."""
     response = connection.call(
         "DescribeConfigs", 4, {"Resources": [_resource(resource)], "IncludeSynonyms": True}
     )
@@ -157,22 +170,26 @@ def _rows(connection, resource):
     assert configs and dynamic >= RESOURCES[resource].keys(), (
         f"{resource} lacks dynamic values: {RESOURCES[resource].keys() - dynamic}"
     )
-    value = lambda entry: "~" if entry["Value"] is None else entry["Value"]
-    return [
-        "|".join(
-            [
-                resource,
-                config["Name"],
-                value(config),
-                SOURCES[config["ConfigSource"]],
-                "ro" if config["ReadOnly"] else "rw",
-                "secret" if config["IsSensitive"] else "-",
-                TYPES[config["ConfigType"]],
-                ";".join(
-                    f"{SOURCES[synonym['Source']]}:{synonym['Name']}={value(synonym)}"
-                    for synonym in config["Synonyms"]
-                ),
-            ]
-        )
-        for config in configs
+    return [_row(resource, config) for config in configs]
+
+
+def _row(resource, config):
+    synonyms = [
+        f"{SOURCES[synonym['Source']]}:{synonym['Name']}={_value_text(synonym)}"
+        for synonym in config["Synonyms"]
     ]
+    columns = [
+        resource,
+        config["Name"],
+        _value_text(config),
+        SOURCES[config["ConfigSource"]],
+        "ro" if config["ReadOnly"] else "rw",
+        "secret" if config["IsSensitive"] else "-",
+        TYPES[config["ConfigType"]],
+        ";".join(synonyms),
+    ]
+    return "|".join(columns)
+
+
+def _value_text(entry):
+    return "~" if entry["Value"] is None else entry["Value"]

@@ -45,6 +45,7 @@ KEY_ROW = (CONFIGURATION, ("type", "default", "valid", "importance", "internal",
 
 
 def reference():
+    """Returns the version of the release that Ottla implements."""
     return re.search(
         r"<kafka.version>(.+)</kafka.version>", (LIB / "kafka-home.pom.xml").read_text()
     )[1]
@@ -89,7 +90,11 @@ class Release:
     """
 
     def __init__(self, version):
-        self.version, self.libs, self.items = version, fetch(version), {}
+        self.version = version
+        self.libs = fetch(version)
+        self.items = {}
+
+        # Definitions.java prints everything that has no JSON schema, as "kind|name|value|...".
         self.rows = run(
             f"list the definitions of Apache Kafka {version}",
             *describe_configs.JAVA,
@@ -97,11 +102,18 @@ class Release:
             Path(__file__).with_name("Definitions.java"),
         ).splitlines()
         for row in self.rows:
-            kind, name, *values = row.split("|")
-            section, columns = ROWS.get(kind, KEY_ROW)
-            self.items[section, f"{kind} {name}"] = {
-                column: value for column, value in zip(columns, values, strict=True) if value != "-"
-            }
+            self._add_row(row)
+        self._add_schemas()
+
+    def _add_row(self, row):
+        kind, name, *values = row.split("|")
+        section, columns = ROWS.get(kind, KEY_ROW)
+        # A column that does not apply has the value "-".
+        self.items[section, f"{kind} {name}"] = {
+            column: value for column, value in zip(columns, values, strict=True) if value != "-"
+        }
+
+    def _add_schemas(self):
         for jar in sorted(self.libs.glob("kafka*.jar")):
             with zipfile.ZipFile(jar) as archive:
                 for name in archive.namelist():
@@ -110,10 +122,14 @@ class Release:
 
     def _add_schema(self, schema):
         is_api = schema["type"] in ("request", "response", "header")
-        self.items[APIS if is_api else RECORDS, schema["name"]] = _attributes(schema)
-        for struct in (schema, *schema.get("commonStructs", [])):
-            path = schema["name"] if struct is schema else f"{schema['name']}.{struct['name']}"
-            self._add_fields(FIELDS if is_api else RECORDS, path, struct.get("fields", []))
+        message_section = APIS if is_api else RECORDS
+        field_section = FIELDS if is_api else RECORDS
+        name = schema["name"]
+
+        self.items[message_section, name] = _attributes(schema)
+        self._add_fields(field_section, name, schema.get("fields", []))
+        for struct in schema.get("commonStructs", []):
+            self._add_fields(field_section, f"{name}.{struct['name']}", struct.get("fields", []))
 
     def _add_fields(self, section, path, fields):
         for field in fields:
@@ -131,13 +147,17 @@ class Release:
                 " any)|importance|internal|update mode"
             ),
         ]
-        keys = [
-            row for row in self.rows if ROWS.get(row.split("|")[0], KEY_ROW)[0] == CONFIGURATION
-        ]
+        keys = [row for row in self.rows if _section_of(row) == CONFIGURATION]
         described = describe_configs.record(self.libs, TESTDATA / "kafka-describe.properties")
         for name, lines in (("kafka-configs.txt", head + keys), ("kafka-describe.txt", described)):
             (TESTDATA / name).write_text("".join(f"{line}\n" for line in lines))
             print(f"Wrote {(TESTDATA / name).relative_to(ROOT)}")
+
+
+def _section_of(row):
+    kind = row.split("|")[0]
+    section, _columns = ROWS.get(kind, KEY_ROW)
+    return section
 
 
 def _attributes(definition):
@@ -145,41 +165,48 @@ def _attributes(definition):
     fields.
     """
     omitted = ("name", "about", "fields", "commonStructs", "entityType")
-    return {
-        key: (
-            ",".join(value)
-            if isinstance(value, list)
-            else value
-            if isinstance(value, str)
-            else str(value).lower()
-        )
-        for key, value in definition.items()
-        if key not in omitted
-    }
+    return {key: _as_text(value) for key, value in definition.items() if key not in omitted}
+
+
+def _as_text(value):
+    if isinstance(value, str):
+        return value
+    if isinstance(value, list):
+        return ",".join(value)
+    return str(value).lower()
 
 
 def changes(old, new, section):
     """Yields one line for each item that was added (+), changed (~) or removed (-)."""
-    # The fields of a message stay in the order of its schema.
-    for key in sorted({**new.items, **old.items}, key=lambda key: re.split("[. ]", key[1])[0]):
-        if key[0] != section:
-            continue
-        before, after = old.items.get(key), new.items.get(key)
+    all_items = {**new.items, **old.items}
+    names = [name for item_section, name in all_items if item_section == section]
+
+    # The sort is stable, so the fields of a message stay in the order of its schema.
+    for name in sorted(names, key=_first_word):
+        before = old.items.get((section, name))
+        after = new.items.get((section, name))
         if before is None:
-            yield f"+ {key[1]}: " + (
-                ", ".join(f"{name}={value}" for name, value in after.items()) or "(none)"
-            )
+            attributes = ", ".join(f"{key}={value}" for key, value in after.items())
+            yield f"+ {name}: {attributes or '(none)'}"
         elif after is None:
-            yield f"- {key[1]}"
+            yield f"- {name}"
         elif before != after:
-            changed = [name for name in {**before, **after} if before.get(name) != after.get(name)]
-            yield f"~ {key[1]}: " + ", ".join(
-                f"{name} {before.get(name, '(none)')} -> {after.get(name, '(none)')}"
-                for name in changed
-            )
+            yield f"~ {name}: {', '.join(_changed_attributes(before, after))}"
+
+
+def _first_word(name):
+    """Returns the message of a name like "FetchRequest.Topics", or the kind of "error 3"."""
+    return re.split("[. ]", name)[0]
+
+
+def _changed_attributes(before, after):
+    for key in {**before, **after}:
+        if before.get(key) != after.get(key):
+            yield f"{key} {before.get(key, '(none)')} -> {after.get(key, '(none)')}"
 
 
 def version(text):
+    """Validates a version on the command line."""
     if not re.fullmatch(r"\d+\.\d+\.\d+[\w.-]*", text):
         raise argparse.ArgumentTypeError(f"expected a version such as {reference()}")
     return text
@@ -204,15 +231,16 @@ def main():
         help="also rewrite src/core/config/testdata for this release; starts a broker",
     )
     arguments = parser.parse_args()
+
     new = Release(arguments.version)
     old = new if arguments.since == arguments.version else Release(arguments.since)
     print(f"Apache Kafka {old.version} -> {new.version}: + added, ~ changed, - removed")
     for section in SECTIONS:
-        print(
-            f"\n{section}",
-            *(f"  {line}" for line in [*changes(old, new, section)] or ["no changes"]),
-            sep="\n",
-        )
+        print(f"\n{section}")
+        lines = list(changes(old, new, section))
+        for line in lines or ["no changes"]:
+            print(f"  {line}")
+
     if arguments.write:
         new.write_testdata()
 

@@ -30,6 +30,10 @@ CONFIG = {
 
 
 STREAMS = COMPARISONS / "streams"
+# The most wrong results that a failure shows.
+SHOWN_MAX = 20
+# One entry in the configs that kafka-topics prints. A value may contain commas.
+CONFIG_ENTRY = re.compile(r"([a-z.]+)=(\S+?)(?=,[a-z.]+=|$)")
 
 
 def current():
@@ -71,15 +75,22 @@ class App(Beside):
         ctx.processes.append(self)
 
     def told(self, word):
-        """Returns the rest of each output line that starts with `word`."""
+        """Returns the application's reports of one kind. A report is a line of its output that
+        starts with `word`, such as "records 12", and the result has the rest of each line.
+        """
         return re.findall(rf"^{word} (.+)$", self.log.read_text(errors="replace"), re.MULTILINE)
 
     def records(self):
-        return int((self.told("records") or [0])[-1])
+        """Returns the number of records, as last reported."""
+        reports = self.told("records")
+        return int(reports[-1]) if reports else 0
 
     def tasks(self):
         """Active and standby tasks, as last reported."""
-        active, standby = (self.told("tasks") or ["0 0"])[-1].split()
+        reports = self.told("tasks")
+        if not reports:
+            return 0, 0
+        active, standby = reports[-1].split()
         return int(active), int(standby)
 
     def restored(self):
@@ -119,13 +130,21 @@ class App(Beside):
 
 
 class Topics:
-    """The topics of an application with their own prefix, and the expected results."""
+    """The topics of an application with their own prefix, and the expected results.
+
+    `sources` names the input topics. `counts` and `joins` name the output topics of aggregations
+    and of joins. The attributes with these two names hold the expected value of each key by topic,
+    which a check fills in as it writes the input.
+    """
 
     def __init__(self, ctx, broker, sources, counts, joins):
-        self.ctx, self.broker = ctx, broker
+        self.ctx = ctx
+        self.broker = broker
         self.prefix = ctx.unique("streams")
         self.sources = sources
-        self.first_ms = int(time.time() - 3600) // 10 * 10_000
+        # The timestamp of time step 0: an hour ago, rounded down to a multiple of 10 s.
+        hour_ago_s = int(time.time() - 3600)
+        self.first_ms = (hour_ago_s - hour_ago_s % 10) * 1000
         self.counts = {name: Counter() for name in counts}
         self.joins = {name: {} for name in joins}
         self.create(*sources, *counts, *joins)
@@ -134,6 +153,7 @@ class Topics:
         return f"{self.prefix}-{name}"
 
     def call(self, command, *args, input=b"", timeout_s=120):
+        """Runs a command of TopicData.java, which must succeed."""
         result = self.ctx.tools.call(
             "topic-data", [command, self.broker.bootstrap, *args], input, timeout_s
         )
@@ -147,12 +167,12 @@ class Topics:
         """Writes rows of (topic, partition or None, time step, key, value). Without a partition,
         the key determines it.
         """
-        text = "".join(
-            f"{self.topic(name)}\t{'' if spread is None else spread % PARTITIONS}\t"
-            f"{self.first_ms + step * STEP_MS}\t{key}\t{value}\n"
-            for name, spread, step, key, value in rows
-        )
-        self.call("send", input=text.encode())
+        lines = []
+        for name, partition_number, step, key, value in rows:
+            partition = "" if partition_number is None else partition_number % PARTITIONS
+            timestamp_ms = self.first_ms + step * STEP_MS
+            lines.append(f"{self.topic(name)}\t{partition}\t{timestamp_ms}\t{key}\t{value}\n")
+        self.call("send", input="".join(lines).encode())
 
     def settled(self, timeout_s=120):
         """Waits until the application has processed and committed all records, including its
@@ -177,27 +197,14 @@ class Topics:
         """Partitions, cleanup policy and other configs of each internal topic of the
         application.
         """
-        seen = {}
         text = self.ctx.tool("kafka-topics", "--describe", broker=self.broker).out
-        for name, count, configs in re.findall(
-            rf"^Topic: {self.prefix}-(\S+)\s.*PartitionCount: (\d+)\s.*Configs: (\S*)$",
-            text,
-            re.MULTILINE,
-        ):
+        heading = rf"^Topic: {self.prefix}-(\S+)\s.*PartitionCount: (\d+)\s.*Configs: (\S*)$"
+
+        summaries = {}
+        for name, partitions, configs in re.findall(heading, text, re.MULTILINE):
             if name.endswith(("-repartition", "-changelog", "-topic")):
-                settings = dict(re.findall(r"([a-z.]+)=(\S+?)(?=,[a-z.]+=|$)", configs))
-                expect_eq(
-                    settings.pop("message.timestamp.type"), "CreateTime", f"timestamps of {name}"
-                )
-                settings.pop("min.insync.replicas")
-                seen[name] = " ".join(
-                    [
-                        count,
-                        settings.pop("cleanup.policy"),
-                        *(f"{key}={value}" for key, value in sorted(settings.items())),
-                    ]
-                )
-        return seen
+                summaries[name] = _summarize(name, partitions, configs)
+        return summaries
 
     def last(self, name):
         """Returns the last value of each key as a number, without deleted keys."""
@@ -208,19 +215,13 @@ class Topics:
         }
 
     def exact(self, times=1):
-        """Every count must be exact. Every join result occurs once, or at most once per restart of
-        the application.
-        """
+        """Checks that every count is exact, and that every join result occurs `times` times."""
         for name, wanted in self.counts.items():
             expect_eq(difference(self.last(name), wanted), [], f"{name} (key, got, expected)")
         for name, wanted in self.joins.items():
-            expect_eq(
-                difference(
-                    self.results(name), {key: [value] * times for key, value in wanted.items()}
-                ),
-                [],
-                f"{name} (key, got, expected)",
-            )
+            repeated = {key: [value] * times for key, value in wanted.items()}
+            wrong = difference(self.results(name), repeated)
+            expect_eq(wrong, [], f"{name} (key, got, expected)")
 
     def none_lost(self):
         """At-least-once results: counts may be up to twice as high, and join results may be
@@ -233,19 +234,30 @@ class Topics:
                 for key, count in wanted.items()
                 if not count <= got.get(key, 0) <= 2 * count
             ]
-            expect_eq(wrong[:20], [], f"{name} (key, got, expected)")
+            expect_eq(wrong[:SHOWN_MAX], [], f"{name} (key, got, expected)")
+
         for name, wanted in self.joins.items():
-            got = {key: sorted(set(values)) for key, values in self.results(name).items()}
-            expect_eq(
-                difference(got, {key: [value] for key, value in wanted.items()}),
-                [],
-                f"{name} (key, got, expected)",
-            )
+            distinct = {key: sorted(set(values)) for key, values in self.results(name).items()}
+            once = {key: [value] for key, value in wanted.items()}
+            expect_eq(difference(distinct, once), [], f"{name} (key, got, expected)")
+
+
+def _summarize(topic, partitions, configs):
+    """Describes an internal topic in the format of REPARTITION and CHANGELOG."""
+    settings = dict(CONFIG_ENTRY.findall(configs))
+
+    # All internal topics have these two configs, so the summary omits them.
+    timestamp_type = settings.pop("message.timestamp.type")
+    expect_eq(timestamp_type, "CreateTime", f"timestamps of {topic}")
+    del settings["min.insync.replicas"]
+
+    policy = settings.pop("cleanup.policy")
+    others = [f"{key}={value}" for key, value in sorted(settings.items())]
+    return " ".join([partitions, policy, *others])
 
 
 def difference(got, wanted):
-    return [
-        (key, got.get(key), wanted.get(key))
-        for key in sorted(got.keys() | wanted.keys())
-        if got.get(key) != wanted.get(key)
-    ][:20]
+    """Returns the first keys whose values differ, each with both values."""
+    keys = sorted(got.keys() | wanted.keys())
+    wrong_keys = [key for key in keys if got.get(key) != wanted.get(key)]
+    return [(key, got.get(key), wanted.get(key)) for key in wrong_keys[:SHOWN_MAX]]

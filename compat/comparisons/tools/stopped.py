@@ -7,10 +7,18 @@ import re
 
 RECORDS = 12000
 SEGMENT_BYTES = 1048576
+# The value of offsets.topic.num.partitions in the checks.
+OFFSETS_PARTITIONS = 4
 
 
 class Stopped:
-    """A broker that wrote all kinds of things and was stopped cleanly."""
+    """A broker that was stopped cleanly. Four attributes have the names of its topics:
+
+    - `segmented` has several segments.
+    - `mixed` has keys, headers and batches of each codec. `group` has committed an offset for it.
+    - `empty` is compacted and has no records.
+    - `deleted_head` has lost its first records to DeleteRecords.
+    """
 
     def __init__(self, ctx):
         broker = ctx.new_broker(
@@ -20,9 +28,33 @@ class Stopped:
             }
         )
         self.broker = broker
+
         self.segmented = ctx.topic(
             "segmented", broker=broker, segment_bytes=SEGMENT_BYTES, retention_ms=-1
         )
+        self._fill_segments(ctx)
+
+        self.mixed = ctx.topic("mixed", broker=broker)
+        self._write_each_codec(ctx)
+        self.group = ctx.unique("group")
+        ctx.consume(self.mixed, 100, "--group", self.group, broker=broker)
+
+        self.empty = ctx.topic("empty", partitions=2, broker=broker, cleanup_policy="compact")
+
+        self.deleted_head = ctx.topic("head", broker=broker)
+        ctx.produce(self.deleted_head, [str(n) for n in range(10)], broker=broker)
+        self._delete_records(ctx, self.deleted_head, before_offset=6)
+
+        description = ctx.tool("kafka-topics", "--describe", broker=broker).out
+        self.topic_ids = dict(
+            re.findall(r"^Topic: (\S+)\tTopicId: (\S+)\t", description, re.MULTILINE)
+        )
+        self.group_partition = next(filter(self._holds_group, range(OFFSETS_PARTITIONS)))
+
+        self.stop_code = broker.stop()
+        self.metadata = broker.data_dir / "__cluster_metadata-0"
+
+    def _fill_segments(self, ctx):
         ctx.tool(
             "kafka-producer-perf-test",
             "--topic",
@@ -33,9 +65,10 @@ class Stopped:
             300,
             "--throughput",
             -1,
-            broker=broker,
+            broker=self.broker,
         )
-        self.mixed = ctx.topic("mixed", broker=broker)
+
+    def _write_each_codec(self, ctx):
         for codec in ("none", "gzip", "snappy", "lz4", "zstd"):
             ctx.produce(
                 self.mixed,
@@ -46,36 +79,20 @@ class Stopped:
                 "parse.key=true",
                 "--reader-property",
                 "parse.headers=true",
-                broker=broker,
+                broker=self.broker,
             )
-        self.group = ctx.unique("group")
-        ctx.consume(self.mixed, 100, "--group", self.group, broker=broker)
-        self.empty = ctx.topic("empty", partitions=2, broker=broker, cleanup_policy="compact")
-        self.deleted_head = ctx.topic("head", broker=broker)
-        ctx.produce(self.deleted_head, [str(n) for n in range(10)], broker=broker)
-        plan = ctx.work_dir / "delete.json"
-        plan.write_text(
-            json.dumps(
-                {
-                    "partitions": [{"topic": self.deleted_head, "partition": 0, "offset": 6}],
-                    "version": 1,
-                }
-            )
-        )
-        ctx.tool("kafka-delete-records", "--offset-json-file", plan, broker=broker)
-        describe = ctx.tool("kafka-topics", "--describe", broker=broker).out
-        self.topic_ids = dict(
-            re.findall(r"^Topic: (\S+)\tTopicId: (\S+)\t", describe, re.MULTILINE)
-        )
-        self.group_partition = next(p for p in range(4) if self.holds_group(ctx, p))
-        self.stop_code = broker.stop()
-        self.metadata = broker.data_dir / "__cluster_metadata-0"
 
-    def holds_group(self, ctx, partition):
-        log = self.broker.partition_dir("__consumer_offsets", partition) / f"{0:020}.log"
-        return (
-            log.exists() and self.group.encode() in log.read_bytes()
-        )  # Partitions without records have no log yet.
+    def _delete_records(self, ctx, topic, before_offset):
+        partitions = [{"topic": topic, "partition": 0, "offset": before_offset}]
+        plan = ctx.work_dir / "delete.json"
+        plan.write_text(json.dumps({"partitions": partitions, "version": 1}))
+        ctx.tool("kafka-delete-records", "--offset-json-file", plan, broker=self.broker)
+
+    def _holds_group(self, partition):
+        """Returns whether this partition of __consumer_offsets has the records of `group`."""
+        first_segment = self.partition("__consumer_offsets", partition) / f"{0:020}.log"
+        # Partitions without records have no segment yet.
+        return first_segment.exists() and self.group.encode() in first_segment.read_bytes()
 
     def partition(self, topic, partition=0):
         return self.broker.partition_dir(topic, partition)

@@ -30,7 +30,12 @@ from compat.lib.build import need
 from compat.lib.paths import ROOT, TARGET
 from compat.lib.toolchains import install_if_missing
 
-# A larger number of failures points to a fault, and would take too long to repeat.
+# A test has one run for each set of its parameters. A run is a dict with a "name", a "status" and a
+# "message". If an earlier attempt of the test failed, "repeated" has the message of that failure.
+# `reasons` are the expected failures, against which report.judge() gives each run a verdict.
+
+# Failed tests are repeated, up to this number. A larger number of failures points to a fault, and
+# would take too long to repeat.
 REPEATED_TESTS_MAX = 60
 
 
@@ -74,6 +79,7 @@ def parse_arguments():
         type=Path,
         help="directory of the results (default: compat/target/upstream, or upstream-peer)",
     )
+
     args = parser.parse_args()
     try:
         args.pattern = re.compile(args.pattern)
@@ -94,38 +100,52 @@ def parse_arguments():
 
 
 def select(args, reasons):
+    """Installs the tests, and returns those that the arguments select."""
     if args.ci:
-        source, tests = HERE / "ci.txt", REFERENCE.install()
-        patterns = [
-            line for line in source.read_text().splitlines() if line and not line.startswith("#")
-        ]
-        tests = [
-            test for test in tests if any(fnmatchcase(test.name, pattern) for pattern in patterns)
-        ]
+        tests = _ci_tests()
     else:
-        source, tests = EXPECTED_FAILURES, REFERENCE.install() + PREVIOUS.install()
+        tests = REFERENCE.install() + PREVIOUS.install()
         patterns = [pattern for reason in reasons for pattern in reason.patterns]
+        _exit_if_unknown(patterns, tests, EXPECTED_FAILURES)
+
+    selected = [test for test in tests if args.pattern.search(test.name)]
+    if not selected:
+        scope = " of ci.txt" if args.ci else ""
+        sys.exit(f"No test{scope} matches {args.pattern.pattern}; --list prints their names.")
+    return selected
+
+
+def _ci_tests():
+    all_tests = REFERENCE.install()
+    source = HERE / "ci.txt"
+    lines = source.read_text().splitlines()
+    patterns = [line for line in lines if line and not line.startswith("#")]
+
+    tests = [
+        test for test in all_tests if any(fnmatchcase(test.name, pattern) for pattern in patterns)
+    ]
+    _exit_if_unknown(patterns, tests, source)
+    return tests
+
+
+def _exit_if_unknown(patterns, tests, source):
     if unknown := unknown_patterns(patterns, tests):
         sys.exit(f"{source} names tests that do not exist: {', '.join(unknown)}")
-    selected = [test for test in tests if args.pattern.search(test.name)]
-    return selected or sys.exit(
-        f"No test{' of ci.txt' * args.ci} matches {args.pattern.pattern}; --list prints their"
-        " names."
-    )
 
 
 def ottla_binary():
+    """Returns the path in $OTTLA_BIN, or builds the binary."""
     if name := os.environ.get("OTTLA_BIN"):
-        return (
-            os.path.abspath(name)
-            if os.access(name, os.X_OK)
-            else sys.exit(f"OTTLA_BIN: {name} is not an executable file")
-        )
+        if not os.access(name, os.X_OK):
+            sys.exit(f"OTTLA_BIN: {name} is not an executable file")
+        return os.path.abspath(name)
+
     subprocess.run(["cargo", "build"], cwd=ROOT, check=True)
     return str(ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "debug" / "ottla")
 
 
 def unexpected(name, runs, reasons):
+    """Returns a description of each run of the test that has an unexpected result."""
     return [
         f"{run['name']}: {explanation[:300]}"
         for run, verdict, explanation in judge(name, runs, reasons)
@@ -134,6 +154,7 @@ def unexpected(name, runs, reasons):
 
 
 def may_be_too_slow(name, runs, reasons):
+    """Returns whether the test has failed in a way that a busy machine can explain."""
     problems = unexpected(name, runs, reasons)
     return problems and not any(
         "has crashed" in problem or "The test passes" in problem for problem in problems
@@ -144,107 +165,128 @@ def record(finished, total, journal, results, reasons):
     """Prints the runs of each finished test, and adds them to `journal` and `results`."""
     with journal.open("a") as file, closing(finished):
         for count, (name, runs) in enumerate(finished, 1):
-            earlier = [
-                run.get("repeated") or run["message"]
-                for run in results.get(name, ())
-                if run["status"] == "failed" or "repeated" in run
-            ]
-            runs = [{**run, "repeated": earlier[0]} for run in runs] if earlier else runs
+            runs = _with_earlier_failure(runs, results.get(name, ()))
             results[name] = runs
             print(json.dumps([name, runs]), file=file, flush=True)
+
             problems = unexpected(name, runs, reasons)
-            outcome = (
-                "FAILED"
-                if problems
-                else "expected failure"
-                if any(run["status"] == "failed" for run in runs)
-                else "ok"
-            )
+            if problems:
+                outcome = "FAILED"
+            elif any(run["status"] == "failed" for run in runs):
+                outcome = "expected failure"
+            else:
+                outcome = "ok"
             print(f"[{count}/{total}] {outcome} {name}", *problems, sep="\n    ", flush=True)
+
+
+def _with_earlier_failure(runs, earlier_runs):
+    """Marks the runs as repeated if an earlier attempt has failed, with its first message."""
+    for earlier in earlier_runs:
+        if earlier["status"] == "failed" or "repeated" in earlier:
+            message = earlier.get("repeated") or earlier["message"]
+            return [{**run, "repeated": message} for run in runs]
+    return runs
 
 
 def execute(args, tests, reasons):
     """Returns the runs of each test by its name, including the earlier results that are kept."""
     journal = args.out / "results.jsonl"
-    fresh = not (args.resume or args.failed or args.write_docs)
-    results = (
-        dict(map(json.loads, journal.read_text().splitlines()))
-        if journal.exists() and not fresh
-        else {}
-    )
-    pending = [
-        test
-        for test in tests
-        if (
-            args.failed and unexpected(test.name, results[test.name], reasons)
-            if test.name in results
-            else fresh or args.resume
-        )
-    ]
+    keeps_results = args.resume or args.failed or args.write_docs
+    results = {}
+    if keeps_results and journal.exists():
+        # Each line is a pair of a name and runs. A later line replaces an earlier one.
+        results = dict(json.loads(line) for line in journal.read_text().splitlines())
+
+    def is_pending(test):
+        if test.name in results:
+            return args.failed and unexpected(test.name, results[test.name], reasons)
+        return args.resume or not keeps_results
+
+    def run_and_record(selection, jvm_count):
+        finished = run_tests(selection, jvm_count, args.peer, args.out)
+        record(finished, len(selection), journal, results, reasons)
+
+    pending = [test for test in tests if is_pending(test)]
     if pending and not args.peer:
         os.environ["OTTLA_BIN"] = ottla_binary()
-    if fresh:
+
+    if not keeps_results:
         shutil.rmtree(args.out / "failures", ignore_errors=True)
         (args.out / "jvm.log").unlink(missing_ok=True)
         journal.unlink(missing_ok=True)
     (args.out / "failures").mkdir(parents=True, exist_ok=True)
+
     try:
-        record(
-            run_tests(pending, args.n, args.peer, args.out), len(pending), journal, results, reasons
-        )
-        # Many tests have deadlines of a second or less, or measure rates.
-        again = [
+        run_and_record(pending, args.n)
+
+        # Many tests have deadlines of a second or less, or measure rates, so they can fail only
+        # because other JVMs run in parallel.
+        to_repeat = [
             test for test in pending if may_be_too_slow(test.name, results[test.name], reasons)
         ]
-        if args.n > 1 and 0 < len(again) <= REPEATED_TESTS_MAX:
+        if args.n > 1 and 0 < len(to_repeat) <= REPEATED_TESTS_MAX:
             print("Repeating the failed tests in a single JVM.")
-            record(run_tests(again, 1, args.peer, args.out), len(again), journal, results, reasons)
+            run_and_record(to_repeat, jvm_count=1)
     except KeyboardInterrupt:
         print("Interrupted; --resume continues.")
     return results
 
 
-def main():
-    args = parse_arguments()
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    install_if_missing("iproute2", lambda: shutil.which("ip"))
-    need("unshare", "ip")
-    reasons = [] if args.peer else read_reasons()
-    tests = select(args, reasons)
-    if args.list:
-        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
-        print(*(test.name for test in tests), sep="\n")
-        return 0
-    results = execute(args, tests, reasons)
-    verdicts = {
-        test: judge(test.name, results[test.name], reasons)
-        for test in tests
-        if test.name in results
-    }
+def print_if_notable(name, runs, reasons):
+    """Prints a line if the test has failed, or has passed only after a repetition."""
+    if unexpected(name, runs, reasons):
+        print(f"FAILED {name}")
+        return
+
+    passed_runs = [run for run in runs if run["status"] == "passed"]
+    earlier_failure = passed_runs[0].get("repeated") if passed_runs else None
+    if earlier_failure:
+        print(f"PASSED ONLY AFTER A REPETITION {name}: {str(earlier_failure)[:300]}")
+
+
+def report_results(args, tests, results, reasons):
+    """Writes the reports and prints the summary. Returns the exit code."""
+    finished = [test for test in tests if test.name in results]
+    verdicts = {test: judge(test.name, results[test.name], reasons) for test in finished}
+
     write_junit(args.out / "junit.xml", tests, verdicts)
     if args.write_docs:
         write_docs(table(tests, verdicts))
     if not args.peer:
         print(f"\n{table(tests, verdicts)}")
+
     for test in verdicts:
-        if unexpected(test.name, results[test.name], reasons):
-            print(f"FAILED {test.name}")
-        elif first := next(
-            (run.get("repeated") for run in results[test.name] if run["status"] == "passed"), None
-        ):
-            print(f"PASSED ONLY AFTER A REPETITION {test.name}: {first!s:.300}")
-    if missing := len(tests) - len(verdicts):
+        print_if_notable(test.name, results[test.name], reasons)
+    missing = len(tests) - len(verdicts)
+    if missing:
         print(
             f"{missing} selected tests have no result. Repeat the pattern of the earlier run, or"
             " run them with --resume."
         )
+
     counts = Counter(verdict for runs in verdicts.values() for _, verdict, _ in runs)
-    print(
-        "Runs:"
-        f" {', '.join(f'{count} {verdict}' for verdict, count in counts.most_common()) or 'none'}."
-        f" Reports: {args.out}"
-    )
+    summary = ", ".join(f"{count} {verdict}" for verdict, count in counts.most_common())
+    print(f"Runs: {summary or 'none'}. Reports: {args.out}")
     return 1 if counts["unexpected"] or missing else 0
+
+
+def main():
+    args = parse_arguments()
+    # Treat SIGTERM like Ctrl-C, so that the JVMs are stopped and the results are reported.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    install_if_missing("iproute2", lambda: shutil.which("ip"))
+    need("unshare", "ip")
+
+    reasons = [] if args.peer else read_reasons()
+    tests = select(args, reasons)
+    if args.list:
+        # End quietly if the output goes to a program such as `head`.
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+        print(*(test.name for test in tests), sep="\n")
+        return 0
+
+    results = execute(args, tests, reasons)
+    return report_results(args, tests, results, reasons)
 
 
 if __name__ == "__main__":

@@ -13,11 +13,13 @@ from compat.lib.paths import LIB, TARGET
 
 HERE = Path(__file__).resolve().parent
 VERSIONS = LIB / "kafka-home.pom.xml"
+POM = HERE / "pom.xml"
+ADAPTER = HERE / "adapter"
 
 
 @dataclass(frozen=True, eq=False)
 class Release:
-    """One class path, which is a profile of pom.xml."""
+    """The test jars of one release of Apache Kafka, which a profile of pom.xml lists."""
 
     profile: str
     version: str
@@ -30,59 +32,63 @@ class Release:
     def class_path(self, peer):
         """Patched classes precede the jars. With `peer`, the nodes remain those of Apache Kafka."""
         servers = [] if peer else [self.path("patched") / "servers"]
-        return ":".join(
-            map(
-                str,
-                [
-                    *servers,
-                    self.path("patched") / "hooks",
-                    self.path("adapter"),
-                    self.path("jars") / "*",
-                ],
-            )
-        )
+        entries = [
+            *servers,
+            self.path("patched") / "hooks",
+            self.path("adapter"),
+            self.path("jars") / "*",
+        ]
+        return ":".join(map(str, entries))
 
     def install(self):
         """Returns the tests. Each step is repeated only if its inputs have changed."""
-        jars, patched, listing = self.path("jars"), self.path("patched"), self.path("tests")
-        poms, adapter = [HERE / "pom.xml", VERSIONS], HERE / "adapter"
+        jars = self.path("jars")
+        once(jars.name, [POM, VERSIONS], self._download_jars)
 
-        def fetch():
-            shutil.rmtree(jars, ignore_errors=True)
-            copy_dependencies(
-                poms[0],
-                jars,
-                f"-P{self.profile}",
-                f"-Dkafka.version={self.version}",
-                f"-Dprevious.version={PREVIOUS.version}",
-            )
-            (TARGET / f"{self.path('adapter').name}.stamp").unlink(missing_ok=True)
+        adapter_class_path = java_classes(self.path("adapter").name, ADAPTER, jars)
+        java = ["java", *LOW_CPU_OPTIONS, "-cp", adapter_class_path]
+        self._patch_classes(java)
+        return self._discover_tests(java)
+
+    def _download_jars(self):
+        shutil.rmtree(self.path("jars"), ignore_errors=True)
+        copy_dependencies(
+            POM,
+            self.path("jars"),
+            f"-P{self.profile}",
+            f"-Dkafka.version={self.version}",
+            f"-Dprevious.version={PREVIOUS.version}",
+        )
+        # The adapter must be compiled against the new jars, but its stamp only covers its sources.
+        (TARGET / f"{self.path('adapter').name}.stamp").unlink(missing_ok=True)
+
+    def _patch_classes(self, java):
+        output_dir = self.path("patched")
 
         def patch():
-            shutil.rmtree(patched, ignore_errors=True)
-            run([*java, "upstream.Patcher", patched])
+            shutil.rmtree(output_dir, ignore_errors=True)
+            run([*java, "upstream.Patcher", output_dir])
 
-        once(jars.name, poms, fetch)
-        java = [
-            "java",
-            *LOW_CPU_OPTIONS,
-            "-cp",
-            java_classes(self.path("adapter").name, adapter, jars),
-        ]
-        once(patched.name, [*poms, adapter / "Patcher.java"], patch)
-        family_of = {
-            str(jars / f"{artifact}-{self.version}-test.jar"): family
+        once(output_dir.name, [POM, VERSIONS, ADAPTER / "Patcher.java"], patch)
+
+    def _discover_tests(self, java):
+        jars = self.path("jars")
+        listing = self.path("tests")
+        family_by_jar = {
+            jars / f"{artifact}-{self.version}-test.jar": family
             for artifact, family in self.families.items()
         }
-        once(
-            listing.name,
-            [*poms, adapter / "Discovery.java", __file__],
-            lambda: run([*java, "upstream.Discovery", listing, *family_of]),
-        )
-        return [
-            Test(name, family_of[str(jars / jar)], self)
-            for jar, name in map(str.split, listing.read_text().splitlines())
-        ]
+
+        def write_listing():
+            run([*java, "upstream.Discovery", listing, *family_by_jar.keys()])
+
+        once(listing.name, [POM, VERSIONS, ADAPTER / "Discovery.java", __file__], write_listing)
+
+        tests = []
+        for line in listing.read_text().splitlines():
+            jar, name = line.split()
+            tests.append(Test(name, family_by_jar[jars / jar], self))
+        return tests
 
 
 @dataclass(frozen=True)
@@ -99,6 +105,7 @@ class Test:
 
 
 def version(name):
+    """Returns a property of the pom VERSIONS. `{*}` matches any XML namespace."""
     return ElementTree.parse(VERSIONS).findtext(f"{{*}}properties/{{*}}{name}")
 
 

@@ -32,6 +32,8 @@ class Jvm:
         self.scratch = tempfile.mkdtemp(
             prefix="upstream-", dir=os.environ.get("TMPDIR", "/dev/shm")
         )
+
+        # The loopback interface of a new namespace is down. `$@` is the command of the JVM.
         namespace = [
             "unshare",
             "--net",
@@ -60,16 +62,11 @@ class Jvm:
                 for package in ("lang", "util", "time")
             ),
         ]
+        runner = ["-cp", release.class_path(peer), "upstream.Runner", out / "failures"]
+
         with open(out / "jvm.log", "a") as log:
             self.process = subprocess.Popen(
-                [
-                    *namespace,
-                    *java,
-                    "-cp",
-                    release.class_path(peer),
-                    "upstream.Runner",
-                    out / "failures",
-                ],
+                [*namespace, *java, *runner],
                 cwd=self.scratch,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -92,7 +89,7 @@ class Jvm:
             yield json.loads(line)
 
     def kill(self):
-        """Also kills the nodes."""
+        """Kills the JVM and the nodes that it has started, which are in its process group."""
         if self.process.returncode is None:
             with suppress(ProcessLookupError):
                 os.killpg(self.process.pid, signal.SIGKILL)
@@ -107,7 +104,9 @@ class Worker(threading.Thread):
 
     def __init__(self, batches, results, start_jvm):
         super().__init__(daemon=True)
-        self.batches, self.results, self.start_jvm = batches, results, start_jvm
+        self.batches = batches
+        self.results = results
+        self.start_jvm = start_jvm
         self.jvm = None
         self.stopped = False
 
@@ -127,7 +126,9 @@ class Worker(threading.Thread):
         if not self.jvm or self.jvm.release is not batch[0].release:
             self.kill_jvm()
             self.jvm = self.start_jvm(batch[0].release)
-        remaining, running = {test.name: test for test in batch}, batch[0].name
+
+        remaining = {test.name: test for test in batch}
+        running = batch[0].name
         for event in self.jvm.events(batch):
             match event:
                 case {"started": name}:
@@ -138,24 +139,12 @@ class Worker(threading.Thread):
                 case {"end": "batch"}:
                     return []
                 case {"end": "jvm"}:
-                    break
-        else:
-            remaining.pop(running, None)
-            message = f"The JVM has ended, or was silent for {SILENCE_MAX_S} s: see jvm.log"
-            self.results.put(
-                (
-                    running,
-                    [
-                        {
-                            "name": "JVM",
-                            "status": "failed",
-                            "message": message,
-                            "seconds": 0,
-                            "hasNodes": True,
-                        }
-                    ],
-                )
-            )
+                    self.kill_jvm()
+                    return list(remaining.values())
+
+        # The JVM has ended without announcing it, which counts as a failure of the running test.
+        remaining.pop(running, None)
+        self.results.put((running, [_run_of_lost_jvm()]))
         self.kill_jvm()
         return list(remaining.values())
 
@@ -165,31 +154,53 @@ class Worker(threading.Thread):
             jvm.kill()
 
 
+def _run_of_lost_jvm():
+    return {
+        "name": "JVM",
+        "status": "failed",
+        "message": f"The JVM has ended, or was silent for {SILENCE_MAX_S} s: see jvm.log",
+        "seconds": 0,
+        "hasNodes": True,
+    }
+
+
 def run_tests(tests, jvm_count, peer, out):
     """Yields (name, runs) for each test. A test is reported again if the teardown of its class
     fails.
     """
-    batches, results = queue.SimpleQueue(), queue.SimpleQueue()
-    for class_name, group in groupby(tests, lambda test: test.class_name):
-        of_class = list(group)
-        # ConnectorRestartApiIntegrationTest keeps its stopped clusters in a static field, so a
-        # second batch in the same JVM would fail.
-        size = (
-            len(of_class)
-            if class_name.endswith(".ConnectorRestartApiIntegrationTest")
-            else BATCH_TESTS
-        )
-        for start in range(0, len(of_class), size):
-            batches.put(of_class[start : start + size])
+    batches = queue.SimpleQueue()
+    for batch in _split_into_batches(tests):
+        batches.put(batch)
+
+    results = queue.SimpleQueue()
     workers = [
         Worker(batches, results, lambda release: Jvm(release, peer, out)) for _ in range(jvm_count)
     ]
     try:
         for worker in workers:
             worker.start()
-        for _ in workers:
-            yield from iter(results.get, None)
+
+        active_workers = len(workers)
+        while active_workers:
+            result = results.get()
+            if result is None:
+                active_workers -= 1
+            else:
+                yield result
     finally:
         for worker in workers:
             worker.stopped = True
             worker.kill_jvm()
+
+
+def _split_into_batches(tests):
+    for class_name, group in groupby(tests, lambda test: test.class_name):
+        of_class = list(group)
+        # This class keeps its stopped clusters in a static field, so a second batch in the same JVM
+        # would fail.
+        if class_name.endswith(".ConnectorRestartApiIntegrationTest"):
+            yield of_class
+            continue
+
+        for start in range(0, len(of_class), BATCH_TESTS):
+            yield of_class[start : start + BATCH_TESTS]

@@ -14,6 +14,7 @@ from compat.lib.paths import ROOT
 from compat.lib.toolchains import install_if_missing
 
 BASE = "ottla-compat-base"
+# The tags of two targets of docker/Dockerfile: the default image, and the one with the tools.
 SCRATCH = "ottla-compat:latest"
 TOOLS = "ottla-compat:tools"
 # Testcontainers for Node and Python parse the tag as a version of Confluent's image.
@@ -21,12 +22,8 @@ TOOLS_VERSIONED = "ottla-compat:8.0.0"
 
 
 def responds():
-    return (
-        subprocess.run(
-            ["docker", "version"], capture_output=True, timeout=60, check=False
-        ).returncode
-        == 0
-    )
+    done = subprocess.run(["docker", "version"], capture_output=True, timeout=60, check=False)
+    return done.returncode == 0
 
 
 class Daemon:
@@ -53,21 +50,23 @@ def start_daemon(ctx):
     """Starts dockerd unless one responds already. It stops when `ctx` is closed."""
     if shutil.which("docker") and responds():
         return
+
     install_if_missing("docker.io", lambda: shutil.which("dockerd"))
     need("docker", "dockerd")
     # The installation starts the daemon on machines with systemd.
     if responds():
         return
+
     expect(os.geteuid() == 0, "no Docker daemon responds, and only root can start one")
     log_path = ctx.work_dir / "dockerd.log"
     daemon = Daemon(log_path)
     ctx.processes.append(daemon)
-    eventually(
-        lambda: daemon.process.poll() is not None or responds(), f"dockerd responds; see {log_path}"
-    )
-    expect(
-        daemon.process.poll() is None, f"dockerd failed to start:\n{log_path.read_text()[-1500:]}"
-    )
+
+    def has_exited():
+        return daemon.process.poll() is not None
+
+    eventually(lambda: has_exited() or responds(), f"dockerd responds; see {log_path}")
+    expect(not has_exited(), f"dockerd failed to start:\n{log_path.read_text()[-1500:]}")
 
 
 def import_base(ctx):
@@ -77,12 +76,17 @@ def import_base(ctx):
 
 
 def build(ctx, scratch, tools=None, strimzi=None, client="docker", buildkit=False, binary=None):
-    """Builds the images that have a tag, from `binary` or $OTTLA_BIN."""
+    """Builds images of docker/Dockerfile from `binary` or $OTTLA_BIN.
+
+    `scratch`, `tools` and `strimzi` are the tags for its three targets. A target whose tag is None
+    is not built. `client` is the docker program.
+    """
     context = ctx.work_dir / "context"
     shutil.copytree(ROOT / "docker", context / "docker")
     shutil.copy(ROOT / ".dockerignore", context)
     shutil.copy(ROOT / "LICENSE", context)
     shutil.copy(binary or os.environ["OTTLA_BIN"], context / "ottla")
+
     # The host's network may be the only one that reaches Debian's packages.
     options = (
         "--network=host",
@@ -94,24 +98,17 @@ def build(ctx, scratch, tools=None, strimzi=None, client="docker", buildkit=Fals
         "--build-arg",
         "BINARY=ottla",
     )
-    for tag, target in (
-        (tools, ["--target=tools"]),
-        (strimzi, ["--target=strimzi"]),
-        (scratch, []),
-    ):
-        if tag:
-            ctx.sh(
-                client,
-                "build",
-                *options,
-                "-t",
-                tag,
-                *target,
-                ".",
-                cwd=context,
-                env={"DOCKER_BUILDKIT": str(int(buildkit))},
-                timeout=200,
-            )
+
+    def build_image(tag, *target_option):
+        command = [client, "build", *options, "-t", tag, *target_option, "."]
+        ctx.sh(*command, cwd=context, env={"DOCKER_BUILDKIT": str(int(buildkit))}, timeout=200)
+
+    if tools:
+        build_image(tools, "--target=tools")
+    if strimzi:
+        build_image(strimzi, "--target=strimzi")
+    if scratch:
+        build_image(scratch)
     shutil.rmtree(context)
 
 
@@ -128,19 +125,18 @@ def buildkit_client():
                 env={**os.environ, "DOCKER_BUILDKIT": "1"},
                 check=False,
             )
+            # Only BuildKit has this option.
             if "--secret" in usage.stdout:
                 return client
     raise CheckFailed("no docker program in PATH supports BuildKit; install the buildx plugin")
 
 
 def compose_program():
-    if (
-        subprocess.run(
-            ["docker", "compose", "version"], capture_output=True, check=False
-        ).returncode
-        == 0
-    ):
+    """Returns the command of Docker Compose: the plugin, or else the separate program."""
+    plugin = subprocess.run(["docker", "compose", "version"], capture_output=True, check=False)
+    if plugin.returncode == 0:
         return ["docker", "compose"]
+
     install_if_missing("docker-compose", lambda: shutil.which("docker-compose"))
     need("docker-compose")
     return ["docker-compose"]
@@ -157,9 +153,8 @@ def remove_containers(ctx):
     """Saves the logs of the remaining containers of the images in the check's directory, and
     removes them and the volumes of volume().
     """
-    for name in ctx.sh(
-        "docker", "ps", "-aq", "--filter", f"ancestor={SCRATCH}", "--filter", f"ancestor={TOOLS}"
-    ).lines:
+    filters = ["--filter", f"ancestor={SCRATCH}", "--filter", f"ancestor={TOOLS}"]
+    for name in ctx.sh("docker", "ps", "-aq", *filters).lines:
         (ctx.work_dir / f"{name}.log").write_text(logs(ctx, name))
         ctx.sh("docker", "rm", "--force", "--volumes", name, rc=None)
     for name in ctx.sh("docker", "volume", "ls", "-q", "--filter", "name=ottla-compat-").lines:

@@ -12,7 +12,11 @@ from compat.lib.harness import eventually, expect, expect_eq
 from compat.lib.paths import ROOT, TARGET
 from compat.packaging.containers import docker
 
-HERE, CHART, NODE_IP = Path(__file__).parent, ROOT / "packaging/helm/ottla", "10.244.0.1"
+HERE = Path(__file__).parent
+CHART = ROOT / "packaging/helm/ottla"
+NODE_IP = "10.244.0.1"
+# The port on which the pods of the chart answer the probes of Kubernetes.
+PROBE_PORT = 9645
 IMAGE = {"repository": "localhost/ottla", "tag": "test", "pullPolicy": "Never"}
 STRIMZI_IMAGE = "localhost/ottla:strimzi"
 _numbers = itertools.count()
@@ -22,6 +26,7 @@ class Kubernetes:
     def __init__(self, ctx):
         self.ctx = ctx
         self.env = {"K8S_DIR": str(TARGET / "kubernetes")}
+        # The prefix with which a command runs on the Kubernetes node.
         self.node = [str(HERE / "cluster.sh"), "run"]
 
     def script(self, *arguments):
@@ -37,11 +42,12 @@ class Kubernetes:
         self.add_images(f"{IMAGE['repository']}:{IMAGE['tag']}", STRIMZI_IMAGE)
 
     def add_images(self, scratch, strimzi=None, binary=None):
-        archive = self.ctx.work_dir / "images.tar"
+        """Builds the images with these tags, and imports them into the node's container runtime."""
         docker.build(self.ctx, scratch, strimzi=strimzi, binary=binary)
-        self.ctx.sh(
-            "docker", "save", "--output", archive, *filter(None, (scratch, strimzi)), timeout=200
-        )
+
+        archive = self.ctx.work_dir / "images.tar"
+        tags = [tag for tag in (scratch, strimzi) if tag]
+        self.ctx.sh("docker", "save", "--output", archive, *tags, timeout=200)
         self.script("run", "ctr", "-n", "k8s.io", "images", "import", archive)
         archive.unlink()
 
@@ -55,12 +61,10 @@ class Release:
     """
 
     def __init__(self, ctx, kubernetes):
-        self.ctx, self.kubernetes, self.namespace, self.values = (
-            ctx,
-            kubernetes,
-            f"check-{next(_numbers)}",
-            {"image": IMAGE},
-        )
+        self.ctx = ctx
+        self.kubernetes = kubernetes
+        self.namespace = f"check-{next(_numbers)}"
+        self.values = {"image": IMAGE}
         self.helm_program = "helm"
         self.domain = f"{self.namespace}.svc.cluster.local"
         self.bootstrap = f"ottla.{self.domain}:9092"
@@ -132,24 +136,10 @@ class Release:
         return json.loads(self.helm("status", "ottla", "-o", "json").out)["info"]["status"]
 
     def wait_until_ready(self):
-        def is_current(status, spec):
-            return (
-                status.get("readyReplicas")
-                == status.get("updatedReplicas")
-                == status["replicas"]
-                == spec["replicas"]
-            )
+        def are_rolled_out():
+            return all(map(_is_rolled_out, self.get("statefulsets")["items"]))
 
-        eventually(
-            lambda: all(
-                is_current(item["status"], item["spec"])
-                and item["status"]["observedGeneration"] == item["metadata"]["generation"]
-                for item in self.get("statefulsets")["items"]
-            ),
-            "all pods are ready and current",
-            180,
-            interval_s=1,
-        )
+        eventually(are_rolled_out, "all pods are ready and current", timeout_s=180, interval_s=1)
 
     def get(self, *resource):
         return json.loads(self.kubectl("get", *resource, "-o", "json").out)
@@ -157,13 +147,12 @@ class Release:
     def pods(self):
         """Returns the uid and the restart count of each node's pod."""
         pods = self.get("pods", "-l", "statefulset.kubernetes.io/pod-name")["items"]
-        return {
-            pod["metadata"]["name"]: (
-                pod["metadata"]["uid"],
-                sum(found["restartCount"] for found in pod["status"].get("containerStatuses", [])),
-            )
-            for pod in pods
-        }
+        states = {}
+        for pod in pods:
+            containers = pod["status"].get("containerStatuses", [])
+            restarts = sum(container["restartCount"] for container in containers)
+            states[pod["metadata"]["name"]] = (pod["metadata"]["uid"], restarts)
+        return states
 
     def ottla(self, *arguments, **options):
         """Runs a command in the first pod, as the notes of the chart describe."""
@@ -175,21 +164,16 @@ class Release:
 
     def http(self, host, port, path, *options):
         """Returns the status and the body."""
-        body, _, status = self.run(
-            "curl",
-            "-s",
-            "-m",
-            5,
-            "-w",
-            "\n%{http_code}",
-            *options,
-            f"http://{host}:{port}{path}",
-            rc=None,
-        ).out.rpartition("\n")
+        url = f"http://{host}:{port}{path}"
+        # `-w` prints the status on a line after the body.
+        result = self.run("curl", "-s", "-m", 5, "-w", "\n%{http_code}", *options, url, rc=None)
+        body, _, status = result.out.rpartition("\n")
         return int(status), body
 
     def probe(self, pod, path):
-        return self.http(self.get("pod", pod)["status"].get("podIP", "0.0.0.0"), 9645, path)
+        # A pod that has not started has no address yet.
+        address = self.get("pod", pod)["status"].get("podIP", "0.0.0.0")
+        return self.http(address, PROBE_PORT, path)
 
     @contextmanager
     def load(self, what, gap_s_max=None, topic="load", **settings):
@@ -233,3 +217,13 @@ class Release:
         (self.ctx.work_dir / "events.log").write_text(self.kubectl("get", "events", rc=None).out)
         self.kubectl("delete", "statefulsets,jobs", "--all")
         self.kubectl("delete", "pods", "--all", "--grace-period", 1)
+
+
+def _is_rolled_out(stateful_set):
+    """Returns whether all pods are ready and have the latest specification."""
+    status = stateful_set["status"]
+    wanted = stateful_set["spec"]["replicas"]
+    for count in ("readyReplicas", "updatedReplicas", "replicas"):
+        if status.get(count) != wanted:
+            return False
+    return status["observedGeneration"] == stateful_set["metadata"]["generation"]

@@ -18,6 +18,7 @@ ENVIRONMENT = ["env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"]
 
 
 def root_directory(ctx, with_systemd):
+    """Returns the root file system for containers, which is unpacked once."""
     archive = debian_archive(ctx)
     root = TARGET / ("debian-systemd-rpm" if with_systemd else "debian-minimal")
 
@@ -55,12 +56,16 @@ def child_running(program, parent):
 
 
 class Machine:
+    """A running container. `pid` is its first process, as the host sees it."""
+
     def __init__(self, ctx, pid):
         self.ctx = ctx
         self.pid = pid
 
     def command(self, script, user):
-        # Like a login, the shell starts in the user's home directory and has the user's groups.
+        """Returns the command that runs a Bash script in the container as this user."""
+        # An outer shell runs as root and gets the script as `$0`. Like a login, it changes to the
+        # user's home directory, ids and groups. It then starts the shell for the script.
         login = (
             f'export HOME=~{user}; cd "$HOME"; exec setpriv --reuid {user} --regid {user}'
             ' --init-groups bash -euo pipefail -c "$0"'
@@ -99,7 +104,10 @@ class Machine:
 
         def is_ready():
             assert process.poll() is None, f"the broker has ended:\n{log.read_text()}"
-            return self.sh(f"{command_line.split()[0]} ready", user)
+            # While `ottla ready` fails, this raises a CheckFailed, which eventually() retries.
+            binary = command_line.split()[0]
+            self.sh(f"{binary} ready", user)
+            return True
 
         eventually(is_ready, "the broker responds")
         yield
@@ -115,6 +123,7 @@ def machine(ctx, packages, boot=False):
     expect(os.geteuid() == 0, "systemd-nspawn requires root")
     install_if_missing("systemd-container", lambda: shutil.which("systemd-nspawn"))
     need("systemd-nspawn", "nsenter", "pgrep")
+
     root = root_directory(ctx, with_systemd=boot)
     log = ctx.work_dir / "machine.log"
     command = [

@@ -1,4 +1,8 @@
-"""A cluster in which each node has its own network namespace, file system and clock."""
+"""A cluster in which each node has its own network namespace, file system and clock.
+
+A Plan (plan.py) describes its nodes. A realistic plan has dedicated controllers, host names, TLS
+and SASL between the nodes, and an authorizer. Otherwise all nodes are brokers without security.
+"""
 
 import os
 import re
@@ -6,6 +10,7 @@ import shutil
 import subprocess
 import time
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 from compat.lib import build, history, toolchains
@@ -19,7 +24,8 @@ from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
 from compat.system.chaos.network import BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT, Host
 
-CONTROLLERS, REPLICAS = 3, 3
+CONTROLLERS = 3
+REPLICAS = 3
 # The directory of a topic in the store ends with a dash and its id.
 TOPIC_ID_SUFFIX_LENGTH = 23
 METADATA_DIRECTORY = "__cluster_metadata-0"
@@ -38,8 +44,7 @@ SETTINGS = {
     # Frequent snapshots, so that `metadata_damage` finds some.
     "metadata.log.max.record.bytes.between.snapshots": "32768",
 }
-# Prefixes of the settings that the realistic cluster omits, as operators may: on all nodes, and on
-# dedicated controllers.
+# The prefixes of the settings that all nodes of a realistic cluster omit, as operators may.
 OPTIONAL_KEYS = (
     "advertised.",
     "offsets.topic.replication",
@@ -47,6 +52,7 @@ OPTIONAL_KEYS = (
     "transaction.state.log.min",
     "share.coordinator.",
 )
+# The prefixes of the settings that its dedicated controllers omit in addition.
 BROKER_KEYS = (
     "inter.broker.",
     "sasl.mechanism.inter.",
@@ -70,7 +76,10 @@ WITH_JAVA = {
     "broker.heartbeat.interval.ms": "1000",
     "replica.lag.time.max.ms": "6000",
 }
-RECOVERY_TIMEOUT_S, RECOVERY_WITH_JAVA_TIMEOUT_S = 60, 200
+RECOVERY_TIMEOUT_S = 60
+RECOVERY_WITH_JAVA_TIMEOUT_S = 200
+# Further in the future than the clock faults set any clock.
+CLOCK_AFTER_ALL_RECORDS_S = 600
 # Panics of the standard library and of tokio that the fault `no_memory` causes. The node must still
 # recover or exit.
 NO_MEMORY_FOR_THREAD = (
@@ -164,12 +173,11 @@ class ChaosCluster(Cluster):
         if plan.is_durable:
             self.settings["log.flush.interval.messages"] = "1"
         if plan.is_tiered:
+            # The nodes reach the objects through a link, which the fault `store_outage` replaces.
             (directory / "objects").mkdir()
             (directory / "store").mkdir()
             (directory / "store" / "tier").symlink_to(directory / "objects")
-            self.settings.update(
-                TIERED_SETTINGS, **{"ottla.tiered.url": f"file://{directory}/store"}
-            )
+            self.settings |= {**TIERED_SETTINGS, "ottla.tiered.url": f"file://{directory}/store"}
         if plan.is_realistic:
             # The certificates must also be valid for a node whose clock is set back.
             yesterday = ["env", f"LD_PRELOAD={toolchains.libfaketime()}", "FAKETIME=-1d"]
@@ -185,17 +193,18 @@ class ChaosCluster(Cluster):
                 self.add(BROKER, node_id, kind)
 
         if self.plan.is_realistic:
-            hosts = self.directory / "hosts"
-            hosts.write_text(
-                Path("/etc/hosts").read_text()
-                + "".join(f"\n{node.host.address} {node.name}" for node in self.nodes.values())
-                + "\n"
-            )
-            build.run(["mount", "--bind", hosts, "/etc/hosts"])
+            self._add_host_names()
 
         super().start(*format_options)
         if self.plan.is_realistic:
             self._create_small_topics()
+
+    def _add_host_names(self):
+        """Adds the nodes to /etc/hosts. The mount only affects the namespace of this run."""
+        entries = "".join(f"\n{node.host.address} {node.name}" for node in self.nodes.values())
+        hosts = self.directory / "hosts"
+        hosts.write_text(Path("/etc/hosts").read_text() + entries + "\n")
+        build.run(["mount", "--bind", hosts, "/etc/hosts"])
 
     def format_node(self, node, *options):
         node.format(*options)
@@ -247,10 +256,11 @@ class ChaosCluster(Cluster):
         ignored by default.
         """
 
+        counted_replicas_max = len(self.nodes) if with_reassignments else REPLICAS
+
         def is_full(state):
-            return len(state["IsrNodes"]) >= min(
-                len(state["ReplicaNodes"]), len(self.nodes) if with_reassignments else REPLICAS
-            )
+            required = min(len(state["ReplicaNodes"]), counted_replicas_max)
+            return len(state["IsrNodes"]) >= required
 
         def is_in_sync():
             self.restart_exited()
@@ -275,40 +285,38 @@ class ChaosCluster(Cluster):
         then cannot hit the last copy of a record.
         """
 
-        def is_intact(node):
-            self.restart_exited()
-            log = node.data_dir / METADATA_DIRECTORY
-            expect(
-                "is ready" in node.log_text() and not (log / "lost-offset").exists(),
-                f"node {node.id} lacks metadata",
-            )
-            if node.is_broker:
-                command = [
-                    os.environ["OTTLA_BIN"],
-                    "scrub",
-                    "--broker",
-                    str(node.id),
-                    "-b",
-                    node.bootstrap,
-                ]
-                done = subprocess.run(command, capture_output=True, text=True, check=False)
-                print(done.stdout, done.stderr, sep="", end="", flush=True)
-                expect(done.returncode == 0, done.stdout + done.stderr)
-            return True
-
         for node in self.nodes.values():
-            if node.is_damaged:
-                # The first scrub finds the damage. Its duration grows with the number of segments,
-                # so the timeout starts after it.
-                with suppress(CheckFailed):
-                    is_intact(node)
-                eventually(
-                    lambda node=node: is_intact(node),
-                    f"node {node.id} is repaired",
-                    self.recovery_timeout_s,
-                    interval_s=1,
-                )
-                node.is_damaged = False
+            if not node.is_damaged:
+                continue
+
+            # The first scrub finds the damage. Its duration grows with the number of segments, so
+            # the timeout starts after it.
+            with suppress(CheckFailed):
+                self._scrub_and_expect_intact(node)
+            eventually(
+                partial(self._scrub_and_expect_intact, node),
+                f"node {node.id} is repaired",
+                self.recovery_timeout_s,
+                interval_s=1,
+            )
+            node.is_damaged = False
+
+    def _scrub_and_expect_intact(self, node):
+        """Returns True, or raises a CheckFailed while the node has damage."""
+        self.restart_exited()
+        lost_offset_file = node.data_dir / METADATA_DIRECTORY / "lost-offset"
+        has_metadata = "is ready" in node.log_text() and not lost_offset_file.exists()
+        expect(has_metadata, f"node {node.id} lacks metadata")
+
+        if node.is_broker:
+            arguments = ["scrub", "--broker", str(node.id), "-b", node.bootstrap]
+            done = subprocess.run(
+                [os.environ["OTTLA_BIN"], *arguments], capture_output=True, text=True, check=False
+            )
+            output = done.stdout + done.stderr
+            print(output, end="", flush=True)
+            expect(done.returncode == 0, output)
+        return True
 
     def expect_identical_replicas(self):
         """Compares the logs byte by byte, except for the internal topics, which each replica
@@ -318,28 +326,24 @@ class ChaosCluster(Cluster):
         def are_identical():
             compared_bytes = 0
             for name, state in _partitions(self._metadata(self.brokers[0])).items():
-                if not name.startswith("__"):
-                    logs = {
-                        node_id: _log_bytes(self[node_id].data_dir / name)
-                        for node_id in state["ReplicaNodes"]
-                    }
-                    expect(
-                        len(set(logs.values())) == 1,
-                        f"{name} differs; sizes by node:"
-                        f" { {node_id: len(log) for node_id, log in logs.items()} }",
-                    )
-                    compared_bytes += sum(map(len, logs.values()))
+                if name.startswith("__"):
+                    continue
+
+                replicas = [self[node_id] for node_id in state["ReplicaNodes"]]
+                logs = {node.id: _log_bytes(node.data_dir / name) for node in replicas}
+                sizes = {node_id: len(log) for node_id, log in logs.items()}
+                expect(len(set(logs.values())) == 1, f"{name} differs; sizes by node: {sizes}")
+                compared_bytes += sum(sizes.values())
             expect(compared_bytes, "no replica has a segment with records")
             return True
 
         eventually(are_identical, "the replicas are identical", timeout_s=5, interval_s=1)
 
     def expect_only_remote_records(self):
-        """Waits until all replicas of the tiered topics have deleted their records. The clocks may
-        be minutes apart.
-        """
+        """Waits until all replicas of the tiered topics have deleted their records."""
+        # The clocks may be minutes apart. Advance them all, so that every record has expired.
         for node in self.nodes.values():
-            node.set_clock(600)
+            node.set_clock(CLOCK_AFTER_ALL_RECORDS_S)
 
         def are_empty():
             tiered = {
@@ -364,19 +368,14 @@ class ChaosCluster(Cluster):
         )
 
     def panics(self):
-        logs = (
-            log
-            for node in self.nodes.values()
-            for log in sorted(node.work_dir.glob("broker-*.log"))
-        )
-        panics = (
-            (log, panic)
-            for log in logs
-            for panic in re.findall(r"panicked at.*\n.*", log.read_text(errors="replace"))
-        )
-        return [
-            f"{log}: {panic}" for log, panic in panics if not re.search(NO_MEMORY_FOR_THREAD, panic)
-        ]
+        """Returns the unexpected panics in the logs of all starts of all nodes."""
+        panics = []
+        for node in self.nodes.values():
+            for log in sorted(node.work_dir.glob("broker-*.log")):
+                for panic in re.findall(r"panicked at.*\n.*", log.read_text(errors="replace")):
+                    if not re.search(NO_MEMORY_FOR_THREAD, panic):
+                        panics.append(f"{log}: {panic}")
+        return panics
 
     def _create_small_topics(self):
         """Creates topics whose partitions go offline or below their minimum ISR when a single

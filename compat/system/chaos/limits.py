@@ -10,33 +10,34 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 CGROUPS = Path("/sys/fs/cgroup")
+CPU_PERIOD_US = 200_000
+# Standard input, output and error.
+STANDARD_DESCRIPTORS = 3
 
 
 def missing_controller(controller):
     """Returns why a controller of cgroup v1 cannot be used, or None if it can."""
-    return (
-        None
-        if os.access(CGROUPS / controller / "tasks", os.W_OK)
-        else f"requires the {controller} controller of cgroup v1"
-    )
+    if os.access(CGROUPS / controller / "tasks", os.W_OK):
+        return None
+    return f"requires the {controller} controller of cgroup v1"
 
 
 def cpu(pid, percent):
-    # Few shares, because `nice` has no effect between control groups.
-    return _cgroup(
-        pid,
-        "cpu",
-        {"cpu.shares": 100, "cpu.cfs_period_us": 200_000, "cpu.cfs_quota_us": 2000 * percent},
-    )
+    """Limits the process to this percentage of one core."""
+    settings = {
+        # Few shares, because `nice` has no effect between control groups.
+        "cpu.shares": 100,
+        "cpu.cfs_period_us": CPU_PERIOD_US,
+        "cpu.cfs_quota_us": CPU_PERIOD_US * percent // 100,
+    }
+    return _cgroup(pid, "cpu", settings)
 
 
 def disk_writes(pid, path, per_second):
+    """Limits the number of writes to the device that has `path`."""
     device = os.stat(path).st_dev
-    return _cgroup(
-        pid,
-        "blkio",
-        {"blkio.throttle.write_iops_device": f"{os.major(device)}:{os.minor(device)} {per_second}"},
-    )
+    limit = f"{os.major(device)}:{os.minor(device)} {per_second}"
+    return _cgroup(pid, "blkio", {"blkio.throttle.write_iops_device": limit})
 
 
 def memory(pid):
@@ -47,7 +48,7 @@ def memory(pid):
 
 def file_descriptors(pid):
     """Makes every call fail that opens a file or a socket."""
-    return _rlimit(pid, resource.RLIMIT_NOFILE, 3)
+    return _rlimit(pid, resource.RLIMIT_NOFILE, STANDARD_DESCRIPTORS)
 
 
 @contextmanager
@@ -63,10 +64,8 @@ def _rlimit(pid, limit, value):
 
 @contextmanager
 def _cgroup(pid, controller, settings):
-    current = re.search(
-        rf"[:,]{controller}(?:,[^:]*)?:/(.*)", Path(f"/proc/{pid}/cgroup").read_text()
-    )[1]
-    parent = CGROUPS / controller / current
+    """Moves the process to a new child of its control group for the duration of the block."""
+    parent = _current_cgroup(pid, controller)
     group = parent / f"ottla-chaos-{uuid.uuid4().hex[:8]}"
     group.mkdir()
     try:
@@ -81,3 +80,10 @@ def _cgroup(pid, controller, settings):
             with suppress(ProcessLookupError):
                 (parent / "cgroup.procs").write_text(str(pid))
         group.rmdir()
+
+
+def _current_cgroup(pid, controller):
+    # Each line has the form "id:controller,controller:/path".
+    lines = Path(f"/proc/{pid}/cgroup").read_text()
+    match = re.search(rf"[:,]{controller}(?:,[^:]*)?:/(?P<path>.*)", lines)
+    return CGROUPS / controller / match["path"]

@@ -69,14 +69,21 @@ class Host:
         meanwhile. Yields a function that returns whether a request was held.
         """
         # A request starts with its size (32 bits, less than 64 KiB here) and its API key (16 bits).
-        request = f"tcp dport {{ {BROKER_PORT}, {CONTROLLER_PORT} }} @ih,0,16 0 @ih,32,16 {api_key}"
+        # In nftables, `@ih,OFFSET,LENGTH` selects bits of the TCP payload.
+        to_node = f"tcp dport {{ {BROKER_PORT}, {CONTROLLER_PORT} }}"
+        has_small_size = "@ih,0,16 0"
+        has_api_key = f"@ih,32,16 {api_key}"
+
+        # The set `held` has room for one connection, which its source address and port identify.
+        # The first rule adds the connection of the request, and the second drops its packets.
+        held_set = "set held { type ipv4_addr . inet_service; size 1; flags dynamic; }"
+        connection = "ip saddr . tcp sport"
         rules = [
-            f"{request} add @held {{ ip saddr . tcp sport }}",
-            "ip saddr . tcp sport @held drop",
+            f"{to_node} {has_small_size} {has_api_key} add @held {{ {connection} }}",
+            f"{connection} @held drop",
         ]
-        with self._filter(
-            rules, "set held { type ipv4_addr . inet_service; size 1; flags dynamic; }"
-        ) as table:
+        with self._filter(rules, held_set) as table:
+            # The listing of an empty set has no line "elements".
             yield lambda: "elements" in self._nft(f"list set ip {table} held")
 
     @contextmanager
@@ -90,6 +97,7 @@ class Host:
 
     @contextmanager
     def _filter(self, rules, sets=""):
+        """Applies nftables rules to the packets from other hosts. Yields the name of the table."""
         # Each fault has its own table, so that faults can overlap.
         table = f"fault{next(_tables)}"
         chain = ["chain input {", "type filter hook input priority 0", "iif lo accept", *rules, "}"]

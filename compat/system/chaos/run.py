@@ -14,8 +14,8 @@ from compat.system.chaos.faults import FAULTS
 from compat.system.chaos.plan import Plan, Report
 from compat.system.chaos.schedule import Schedule
 
-# A run with fewer operations proves nothing.
-LEAST = {
+# The minimum for each counter of the checker. A run with fewer operations proves nothing.
+OPERATIONS_MIN = {
     "send ok": 20,
     "transactional send ok": 10,
     "commit ok": 3,
@@ -28,7 +28,8 @@ TIERED_TOPIC = ("remote.storage.enable=true", "local.retention.ms=4000")
 
 def main(directory):
     sandbox.enter()
-    plan, report = Plan.load(directory / "plan.json"), Report()
+    plan = Plan.load(directory / "plan.json")
+    report = Report()
     network.create_bridge(plan.client_kbit)
     cluster = ChaosCluster(plan, directory)
     try:
@@ -36,7 +37,8 @@ def main(directory):
         check(cluster, report)
     except AssertionError as failure:
         report.findings.append(str(failure))
-    except Exception as failure:  # noqa: BLE001  # For example, the clients do not end. A finding keeps the data of the nodes.
+    except Exception as failure:  # noqa: BLE001
+        # For example, the clients do not end. As a finding, this keeps the data of the nodes.
         report.findings.append(f"{failure!r}\n{traceback.format_exc()}")
     finally:
         report.findings += cluster.panics()
@@ -45,6 +47,31 @@ def main(directory):
 
 
 def check(cluster, report):
+    """Runs the clients under faults, and verifies their history and the logs of the replicas."""
+    run = run_clients_with_faults(cluster, report)
+    report.operations = run.counts
+    if report.findings:
+        return
+
+    assert run.is_clean, f"the history is inconsistent or incomplete: {run.text}"
+    assert report.faults, "no fault was injected"
+    too_rare = {}
+    for name, minimum in OPERATIONS_MIN.items():
+        count = run.counts.get(name, 0)
+        if count < minimum:
+            too_rare[name] = count
+    assert not too_rare, f"too few operations succeeded: {too_rare}\n{run.text}"
+
+    cluster.wait_in_sync(with_reassignments=True)
+    if cluster.plan.is_tiered:
+        cluster.expect_only_remote_records()
+    else:
+        cluster.expect_identical_replicas()
+
+
+def run_clients_with_faults(cluster, report):
+    """Returns the result of the history checker."""
+
     def inject(clients, chance, end):
         schedule = Schedule(cluster, report, chance)
         try:
@@ -60,33 +87,19 @@ def check(cluster, report):
 
     plan = cluster.plan
     options = ["--temporary-damage"] if FAULTS["segment_damage"].applies(plan) else []
-    options += [f"--topic-config={setting}" for setting in TIERED_TOPIC if plan.is_tiered]
-    run = history.judged(
+    if plan.is_tiered:
+        options += [f"--topic-config={setting}" for setting in TIERED_TOPIC]
+
+    return history.judged(
         cluster.brokers,
         cluster.directory,
         plan.seconds,
         plan.seed,
-        inject,
-        30 * PATIENCE,
-        REPLICAS,
-        options,
+        inject_faults=inject,
+        patience_s=30 * PATIENCE,
+        replicas=REPLICAS,
+        options=options,
     )
-    report.operations = run.counts
-    if report.findings:
-        return
-    assert run.is_clean, f"the history is inconsistent or incomplete: {run.text}"
-    assert report.faults, "no fault was injected"
-    rare = {
-        name: run.counts.get(name, 0)
-        for name, least in LEAST.items()
-        if run.counts.get(name, 0) < least
-    }
-    assert not rare, f"too few operations succeeded: {rare}\n{run.text}"
-    cluster.wait_in_sync(with_reassignments=True)
-    if plan.is_tiered:
-        cluster.expect_only_remote_records()
-    else:
-        cluster.expect_identical_replicas()
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ import tempfile
 import time
 from collections import Counter
 from pathlib import Path
+from typing import NamedTuple
 
 from compat.lib.paths import LIB, TARGET
 from compat.system.chaos.faults import FAULTS
@@ -43,6 +44,12 @@ COLUMNS = (
     "findings",
     "faults by kind",
 )
+
+
+class Run(NamedTuple):
+    cluster_name: str
+    plan: Plan
+    sandbox: Sandbox
 
 
 def parse():
@@ -105,37 +112,39 @@ def parse():
 
 
 def plans(options):
+    """Yields the name of the cluster and the plan of each run."""
     count = math.ceil(options.hours * 60 / options.minutes) if options.hours else 1
     for index in range(count):
         name = options.clusters[index % len(options.clusters)]
-        yield (
-            name,
-            Plan(
-                options.seed + index,
-                round(options.minutes * 60),
-                faults=options.faults,
-                client_kbit=options.client_kbit,
-                overrides=dict(options.override),
-                **CLUSTERS[name],
-            ),
+        plan = Plan(
+            options.seed + index,
+            round(options.minutes * 60),
+            faults=options.faults,
+            client_kbit=options.client_kbit,
+            overrides=dict(options.override),
+            **CLUSTERS[name],
         )
+        yield name, plan
 
 
 def run_all(options, directory):
-    """Yields the name of the cluster, the plan and the sandbox of each run that has ended."""
-    waiting, running = list(plans(options)), []
+    """Starts the runs, several at a time, and yields each Run when it has ended."""
+    waiting = list(plans(options))
+    running = []
     try:
         while waiting or running:
             if waiting and len(running) < options.jobs:
                 name, plan = waiting.pop(0)
-                running.append((name, plan, Sandbox(plan, directory / str(plan.seed))))
+                running.append(Run(name, plan, Sandbox(plan, directory / str(plan.seed))))
             time.sleep(1)
-            for ended in [run for run in running if run[2].process.poll() is not None]:
-                running.remove(ended)
-                yield ended
+
+            ended = [run for run in running if run.sandbox.process.poll() is not None]
+            for run in ended:
+                running.remove(run)
+                yield run
     finally:
-        for _, _, sandbox in running:
-            sandbox.stop()
+        for run in running:
+            run.sandbox.stop()
 
 
 def print_row(*cells):
@@ -146,58 +155,79 @@ def listed(counts):
     return ", ".join(f"{name} {count}" for name, count in sorted(counts.items()))
 
 
-def main():
-    options = parse()
-    os.environ["OTTLA_BIN"] = os.path.abspath(os.environ["OTTLA_BIN"])
-    subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
-    directory = Path(tempfile.mkdtemp(prefix="soak-", dir=TARGET))
-    print_row(*COLUMNS)
-    print_row(*["---"] * len(COLUMNS))
-    faults, totals, notes = Counter(), Counter(), set()
-    for name, plan, sandbox in run_all(options, directory):
-        report = sandbox.report()
+class Table:
+    """Prints one row per run, and at the end their totals and notes."""
+
+    def __init__(self):
+        self.seconds = 0
+        self.faults = Counter()
+        self.operations = 0
+        self.findings = 0
+        self.notes = set()
+
+    def print_heading(self):
+        print_row(*COLUMNS)
+        print_row(*["---"] * len(COLUMNS))
+
+    def add(self, run, report):
         operations = sum(report.operations.values())
         print_row(
-            plan.seed,
-            name,
-            " ".join(plan.kinds),
-            f"{plan.seconds / 60:g}",
+            run.plan.seed,
+            run.cluster_name,
+            " ".join(run.plan.kinds),
+            f"{run.plan.seconds / 60:g}",
             sum(report.faults.values()),
             operations,
             f"{report.longest_recovery_s} s",
             len(report.findings),
             listed(report.faults),
         )
-        faults.update(report.faults)
+
         # A run that was aborted has no history, and its time does not count.
-        totals.update(
-            seconds=plan.seconds if operations else 0,
-            operations=operations,
-            findings=len(report.findings),
+        if operations:
+            self.seconds += run.plan.seconds
+        self.faults.update(report.faults)
+        self.operations += operations
+        self.findings += len(report.findings)
+
+        for fault, reason in report.unavailable.items():
+            self.notes.add(f"{fault} was not injected: it {reason}")
+        for finding in report.findings:
+            self.notes.add(f"{run.sandbox.directory}: {finding.splitlines()[0]}")
+
+    def print_totals(self):
+        print_row(
+            "total",
+            "",
+            "",
+            f"{self.seconds / 60:g}",
+            self.faults.total(),
+            self.operations,
+            "",
+            self.findings,
+            listed(self.faults),
         )
-        notes.update(
-            f"{fault} was not injected: it {reason}" for fault, reason in report.unavailable.items()
-        )
-        notes.update(
-            f"{sandbox.directory}: {finding.splitlines()[0]}" for finding in report.findings
-        )
+        print("", *sorted(self.notes), sep="\n")
+
+
+def main():
+    options = parse()
+    os.environ["OTTLA_BIN"] = os.path.abspath(os.environ["OTTLA_BIN"])
+    subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
+    directory = Path(tempfile.mkdtemp(prefix="soak-", dir=TARGET))
+
+    table = Table()
+    table.print_heading()
+    for run in run_all(options, directory):
+        report = run.sandbox.report()
+        table.add(run, report)
         if not report.findings and not options.keep:
-            shutil.rmtree(sandbox.directory)
-    print_row(
-        "total",
-        "",
-        "",
-        f"{totals['seconds'] / 60:g}",
-        faults.total(),
-        totals["operations"],
-        "",
-        totals["findings"],
-        listed(faults),
-    )
-    print("", *sorted(notes), sep="\n")
+            shutil.rmtree(run.sandbox.directory)
+    table.print_totals()
+
     if not any(directory.iterdir()):
         directory.rmdir()
-    return 1 if totals["findings"] else 0
+    return 1 if table.findings else 0
 
 
 if __name__ == "__main__":

@@ -34,10 +34,8 @@ THREE_DAYS_MS = 3 * 24 * 3600 * 1000
 
 def order_formats(registry):
     """Returns the serializer of orders for each topic."""
-    to_avro, context = (
-        AvroSerializer(registry, json.dumps(ORDER)),
-        SerializationContext("orders-avro", MessageField.VALUE),
-    )
+    to_avro = AvroSerializer(registry, json.dumps(ORDER))
+    context = SerializationContext("orders-avro", MessageField.VALUE)
     return {"orders": json.dumps, "orders-avro": lambda order: to_avro(order, context)}
 
 
@@ -61,44 +59,53 @@ def fill(settings, registry_url):
         }
     )
     registry = SchemaRegistryClient({"url": registry_url})
-    formats, start_ms = order_formats(registry), int(time.time() * 1000) - THREE_DAYS_MS
+    write_past_orders(producer, registry)
+
+    for offset in range(50):
+        amount = "not a number" if offset == POISON_OFFSET else offset
+        producer.produce("payments", json.dumps({"amount": amount}))
+        producer.produce("cache", f"entry {offset}", partition=offset % 4)
+
+    write_html(producer, registry)
+    assert producer.flush(600) == 0
+
+
+def write_past_orders(producer, registry):
+    formats = order_formats(registry)
+    start_ms = int(time.time() * 1000) - THREE_DAYS_MS
     for index in range(RECORDS):
         produce_order(producer, formats, index, start_ms + index * THREE_DAYS_MS // RECORDS)
-    wider = {
-        **ORDER,
-        "fields": [*ORDER["fields"], {"name": "coupon", "type": "string", "default": ""}],
-    }
-    registry.register_schema("orders-avro-value", Schema(json.dumps(wider), "AVRO"))
-    for offset in range(50):
-        producer.produce(
-            "payments",
-            json.dumps({"amount": "not a number" if offset == POISON_OFFSET else offset}),
-        )
-        producer.produce("cache", f"entry {offset}", partition=offset % 4)
-    note = AvroSerializer(registry, json.dumps(NOTE))(
-        {"text": payload("avro")}, SerializationContext("hostile", MessageField.VALUE)
-    )
-    for value in (note, json.dumps({payload("name"): payload("json")}), payload("value")):
-        producer.produce(
-            "hostile", value, payload("key"), headers={payload("header"): payload("header value")}
-        )
+
+    # Give the subject a second version.
+    coupon = {"name": "coupon", "type": "string", "default": ""}
+    with_coupon = {**ORDER, "fields": [*ORDER["fields"], coupon]}
+    registry.register_schema("orders-avro-value", Schema(json.dumps(with_coupon), "AVRO"))
+
+
+def write_html(producer, registry):
+    """Puts HTML from payload() in every text that the console shows, which must not execute it."""
+    to_avro = AvroSerializer(registry, json.dumps(NOTE))
+    context = SerializationContext("hostile", MessageField.VALUE)
+    values = [
+        to_avro({"text": payload("avro")}, context),
+        json.dumps({payload("name"): payload("json")}),
+        payload("value"),
+    ]
+    headers = {payload("header"): payload("header value")}
+    for value in values:
+        producer.produce("hostile", value, payload("key"), headers=headers)
+
     registry.register_schema(payload("subject"), Schema(json.dumps(NOTE), "AVRO"))
-    assert producer.flush(600) == 0
 
 
 def sell(settings, registry_url):
     """Writes an order and a cart every two seconds. Every third cart is too large for its topic."""
-    producer, formats = (
-        Producer(settings),
-        order_formats(SchemaRegistryClient({"url": registry_url})),
-    )
+    producer = Producer(settings)
+    formats = order_formats(SchemaRegistryClient({"url": registry_url}))
     for index in itertools.count(RECORDS):
         produce_order(producer, formats, index, int(time.time() * 1000))
-        producer.produce(
-            "carts",
-            json.dumps({"cart": index, "note": "x" * (5000 if index % 3 == 0 else 5)}),
-            str(index),
-        )
+        note = "x" * (5000 if index % 3 == 0 else 5)
+        producer.produce("carts", json.dumps({"cart": index, "note": note}), str(index))
         producer.flush(10)
         time.sleep(2)
 
@@ -127,8 +134,12 @@ def stall(settings, group, topic, offset):
         }
     )
     consumer.subscribe([topic])
-    while (record := consumer.poll(1)) is None or record.error():
-        pass
+
+    # The first record shows that the consumer has joined its group.
+    record = None
+    while record is None or record.error():
+        record = consumer.poll(1)
+
     consumer.commit(offsets=[TopicPartition(topic, 0, int(offset))], asynchronous=False)
     consumer.pause(consumer.assignment())
     while True:

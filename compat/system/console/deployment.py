@@ -122,20 +122,27 @@ class ShopCluster(MixedCluster):
 
     def prepare(self, node):
         super().prepare(node)
-        node.clients, certified = (f"localhost:{port}" for port in free_ports(2))
-        controller = [f"CONTROLLER://{node.controller}"] if node.is_controller else []
+        clients_port, certified_port = free_ports(2)
+        # The address to which the applications connect.
+        node.clients = f"localhost:{clients_port}"
+
         listeners = [
             f"PLAINTEXT://{node.bootstrap}",
             f"INTERNAL://{node.internal}",
             f"CLIENTS://{node.clients}",
-            f"CERTIFIED://{certified}",
+            f"CERTIFIED://localhost:{certified_port}",
         ]
-        node.overrides["listeners"] = ",".join(listeners + controller)
+        if node.is_controller:
+            listeners.append(f"CONTROLLER://{node.controller}")
+        node.overrides["listeners"] = ",".join(listeners)
+
         if node.kind == "ottla":
             node.overrides["ottla.client.telemetry.enable"] = "true"
 
 
 class Deployment:
+    """Starts all programs of the deployment, and the applications of a shop that use it."""
+
     def __init__(self, ctx):
         self.ctx = ctx
         proxy_port, self.console_port, tls_port, provider_port, registry_port = free_ports(5)
@@ -143,19 +150,12 @@ class Deployment:
         self.certificate_url = f"https://localhost:{tls_port}/"
         self.provider_url = f"http://localhost:{provider_port}"
         self.registry_url = f"http://127.0.0.1:{registry_port}/apis/ccompat/v6"
-        self.registry = Program(
-            ctx,
-            "apicurio",
-            toolchains.apicurio(
-                "quarkus.http.host=127.0.0.1", f"quarkus.http.port={registry_port}"
-            ),
-            registry_port,
-        )
-        own_tls = {
-            "ottla.console.listeners": f"127.0.0.1:{tls_port}",
-            "ottla.console.tls.listener": "CERTIFIED",
-        }
-        self.cluster = ShopCluster(ctx, kind="ottla", role=COMBINED, settings=own_tls)
+
+        self.registry = self._start_registry(registry_port)
+
+        # The console of broker 2 needs the address of the Connect worker, and the worker needs a
+        # cluster, so the other brokers start first.
+        self.cluster = self._start_first_broker(tls_port)
         self.authority = self.cluster.authority
         self.brokers = {
             1: self.cluster.brokers[0],
@@ -163,25 +163,19 @@ class Deployment:
             4: self.cluster.broker("kafka", 4),
         }
         self.cluster.wait_for_broker_count(3)
+
         self.place_topic(
             "__consumer_offsets", OFFSETS_REPLICAS, "--config", "cleanup.policy=compact"
         )
         for user, permissions in USERS.items():
             self.add_user(user, *permissions)
-        # The console's settings contain the address of the worker, so its broker starts last.
+
         self.connect = self._start_connect()
         self.brokers[2] = self.cluster.broker("ottla", 2, settings=self._console_settings())
         self.cluster.wait_for_broker_count(4)
+
         self._start_proxy(proxy_port)
-        provider = [
-            "node",
-            HERE / "provider.js",
-            provider_port,
-            "console",
-            PASSWORD,
-            f"{self.url}api/v1/login/callback",
-        ]
-        Program(ctx, "provider", provider, provider_port, {"NODE_PATH": str(node_modules())})
+        self._start_openid_provider(provider_port)
         self._start_shop()
 
     def ottla(self, *arguments, input=None, rc=0):
@@ -228,10 +222,11 @@ class Deployment:
             self.connect.rest("DELETE", f"/connectors/{name}")
 
     def wait_for_failed_task(self, connector):
-        states = lambda: [task["state"] for task in self.connect.status(connector)["tasks"]]
-        eventually(
-            lambda: states() == ["FAILED"], f"the task of {connector} has failed", timeout_s=40
-        )
+        def has_failed():
+            tasks = self.connect.status(connector)["tasks"]
+            return [task["state"] for task in tasks] == ["FAILED"]
+
+        eventually(has_failed, f"the task of {connector} has failed", timeout_s=40)
 
     def add_user(self, name, *permissions):
         self.ottla("user", "create", name, input=PASSWORD)
@@ -259,7 +254,25 @@ class Deployment:
             "sasl.jaas.config": f'{SCRAM} username="{user}" password="{PASSWORD}";',
         }
 
+    def _start_registry(self, port):
+        command = toolchains.apicurio("quarkus.http.host=127.0.0.1", f"quarkus.http.port={port}")
+        return Program(self.ctx, "apicurio", command, port)
+
+    def _start_first_broker(self, console_tls_port):
+        """Returns a cluster of broker 1, whose console serves TLS itself."""
+        settings = {
+            "ottla.console.listeners": f"127.0.0.1:{console_tls_port}",
+            "ottla.console.tls.listener": "CERTIFIED",
+        }
+        return ShopCluster(self.ctx, kind="ottla", role=COMBINED, settings=settings)
+
+    def _start_openid_provider(self, port):
+        callback_url = f"{self.url}api/v1/login/callback"
+        command = ["node", HERE / "provider.js", port, "console", PASSWORD, callback_url]
+        Program(self.ctx, "provider", command, port, env={"NODE_PATH": str(node_modules())})
+
     def _start_connect(self):
+        # The worker and each kind of its clients have their own security settings.
         login = {
             prefix + key: value
             for prefix in ("", "admin.", "producer.", "consumer.")
@@ -268,18 +281,14 @@ class Deployment:
         replicas = {
             f"{kind}.storage.replication.factor": 3 for kind in ("config", "offset", "status")
         }
-        patient = {
+        intervals = {
             "session.timeout.ms": 30000,
             "heartbeat.interval.ms": 3000,
             "offset.flush.interval.ms": 5000,
             "consumer.metadata.max.age.ms": 30000,
         }
-        return Connect(
-            self.ctx,
-            1,
-            self.brokers[1],
-            **{"bootstrap.servers": self.brokers[1].clients, **login, **replicas, **patient},
-        )
+        settings = {"bootstrap.servers": self.brokers[1].clients, **login, **replicas, **intervals}
+        return Connect(self.ctx, 1, self.brokers[1], **settings)
 
     def _console_settings(self):
         settings = {
@@ -317,14 +326,17 @@ class Deployment:
         for topic, options in TOPICS.items():
             self.ottla("topic", "create", topic, *options)
         self.place_topic("payments", PAYMENTS_REPLICAS)
+
+        # One application writes the history of the shop, and another one keeps adding orders.
         self.ctx.sh(*self.application("checkout", "import", "fill", self.registry_url), timeout=300)
-        for user, client_id, *arguments in (
-            ("checkout", "web-shop", "sell", self.registry_url),
-            ("billing", "invoicing", "stall", "billing", "payments", POISON_OFFSET),
-            ("billing", "labels", "stall", "shipping", "payments", POISON_OFFSET),
-            ("billing", payload("client"), "stall", payload("group"), "hostile", 1),
-        ):
-            Program(self.ctx, user, self.application(user, client_id, *arguments))
+        web_shop = self.application("checkout", "web-shop", "sell", self.registry_url)
+        Program(self.ctx, "checkout", web_shop)
+
+        self._start_stuck_consumer("invoicing", "billing", "payments", POISON_OFFSET)
+        self._start_stuck_consumer("labels", "shipping", "payments", POISON_OFFSET)
+        # The client id and the group id of this consumer contain HTML.
+        self._start_stuck_consumer(payload("client"), payload("group"), "hostile", offset=1)
+
         self.connect.sink(
             "archive",
             self.ctx.work_dir / "archive.txt",
@@ -333,6 +345,10 @@ class Deployment:
             **{"archive.password": PASSWORD},
         )
         self.connect.wait_for("archive")
+
+    def _start_stuck_consumer(self, client_id, group, topic, offset):
+        user = "billing"
+        Program(self.ctx, user, self.application(user, client_id, "stall", group, topic, offset))
 
 
 def node_modules():

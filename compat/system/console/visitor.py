@@ -9,16 +9,21 @@ from compat.lib.beside import PATIENCE
 from compat.system.console.deployment import node_modules
 from compat.system.console.shop import PASSWORD
 
-DESKTOP, PHONE = 1280, 390
+# The widths of the screens in pixels.
+DESKTOP = 1280
+PHONE = 390
 TIMEOUT_MS = 15_000 * PATIENCE
 REPORT_VIOLATIONS = (
     "addEventListener('securitypolicyviolation', (event) => console.error(`CSP:"
     " ${event.violatedDirective} ${event.blockedURI}`))"
 )
-RUN_AXE = """async () => (await axe.run({preload: false, resultTypes: ["violations"]}))\
-.violations.flatMap(
-    ({id, nodes}) => nodes.slice(0, 3)\
-.map((node) => `${id}: ${node.html.slice(0, 200)} ${node.failureSummary}`))"""
+# Runs the accessibility checker axe-core, and describes up to three elements per violated rule.
+RUN_AXE = """async () => {
+    const {violations} = await axe.run({preload: false, resultTypes: ["violations"]});
+    const describe = (id, node) => `${id}: ${node.html.slice(0, 200)} ${node.failureSummary}`;
+    return violations.flatMap(({id, nodes}) => nodes.slice(0, 3).map((node) => describe(id, node)));
+}"""
+EXCESS_WIDTH = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
 
 def expect(locator):
@@ -32,10 +37,14 @@ def route(*segments):
 
 
 class Visitor:
-    """The phone has the dark theme, so that the two widths also cover both themes."""
+    """A browser profile with one page. `steps` counts the calls of click(), fill() and choose().
+
+    The phone has the dark theme, so that the two widths also cover both themes.
+    """
 
     def __init__(self, browser, url, width, **options):
-        self.url, self.width = url, width
+        self.url = url
+        self.width = width
         self.context = browser.new_context(
             viewport={"width": width, "height": 844},
             ignore_https_errors=True,
@@ -49,21 +58,28 @@ class Visitor:
         self.context.set_default_timeout(TIMEOUT_MS)
         self.context.add_init_script(REPORT_VIOLATIONS)
         self.page = self.context.new_page()
-        self.main, self.dialog = self.page.get_by_role("main"), self.page.get_by_role("dialog")
+
+        self.main = self.page.get_by_role("main")
+        self.dialog = self.page.get_by_role("dialog")
         # The open record is beside the list, or a dialog on a phone.
         self.record = self.page.get_by_label("Record", exact=True)
+
         self.steps = 0
         # Console errors, which include failed requests and CSP reports; exceptions; and calls of
         # `alert`.
         self.errors = []
-        self.page.on("console", self._record)
-        self.page.on("pageerror", lambda error: self.errors.append(f"exception: {error.stack}"))
-        self.page.on(
-            "dialog",
-            lambda dialog: (self.errors.append(f"alert: {dialog.message}"), dialog.dismiss()),
-        )
+        self.page.on("console", self._on_console_message)
+        self.page.on("pageerror", self._on_exception)
+        self.page.on("dialog", self._on_alert)
 
-    def _record(self, message):
+    def _on_exception(self, error):
+        self.errors.append(f"exception: {error.stack}")
+
+    def _on_alert(self, alert):
+        self.errors.append(f"alert: {alert.message}")
+        alert.dismiss()
+
+    def _on_console_message(self, message):
         if message.type == "error":
             self.errors.append(f"{message.text} ({message.location['url']})")
 
@@ -154,12 +170,11 @@ class Visitor:
         ]
         if self.page.locator("[data-injected], body script").count():
             found.append("data has become an element")
-        if (
-            excess := self.page.evaluate(
-                "document.documentElement.scrollWidth - document.documentElement.clientWidth"
-            )
-        ) > 0:
-            found.append(f"scrolls sideways by {excess} px")
+
+        excess_px = self.page.evaluate(EXCESS_WIDTH)
+        if excess_px > 0:
+            found.append(f"scrolls sideways by {excess_px} px")
+
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate((node_modules() / "axe-core" / "axe.min.js").read_text())
         return found + self.page.evaluate(RUN_AXE) + self.take_errors()

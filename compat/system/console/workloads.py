@@ -1,5 +1,8 @@
-"""Applications for test_alarms.py, with librdkafka. Arguments: BOOTSTRAP healthy|faulty. Each
-function is a group and a client id.
+"""Applications for test_alarms.py, with librdkafka. Arguments: BOOTSTRAP healthy|faulty.
+
+The healthy applications are unusual, but must not raise an alarm. The faulty ones must be detected.
+Each application is a function in SETS that runs in its own thread. The thread has the name of the
+function, which is also the client id and the group id.
 """
 
 import itertools
@@ -12,6 +15,7 @@ from contextlib import closing, suppress
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
+# The offset of a record in the topic `single` that some applications cannot process.
 POISON_OFFSET = 5
 MANUAL = {"enable.auto.commit": False}
 
@@ -45,7 +49,11 @@ def read(consumer, seconds=float("inf")):
         pass
 
 
+# Healthy applications
+
+
 def writer():
+    """Writes to the topics that the consumers read, twice a second."""
     producer = Producer({**settings(), "enable.idempotence": True})
     for number in itertools.count():
         producer.produce("events", "event", partition=number % 6)
@@ -63,29 +71,36 @@ def transactions():
         {**settings(), "transactional.id": "long", "transaction.timeout.ms": 600_000}
     )
     producer.init_transactions()
-    first = [
-        ("markers", 0, producer.commit_transaction),
-        ("markers", 0, producer.abort_transaction),
-        ("long", 0, producer.commit_transaction),
-    ]
-    for topic, seconds, end in itertools.chain(
-        first, itertools.repeat(("long", 100, producer.commit_transaction))
-    ):
+
+    def begin_with_record(topic):
         producer.begin_transaction()
         producer.produce(topic, "record")
         producer.flush()
-        time.sleep(seconds)
-        end()
+
+    begin_with_record("markers")
+    producer.commit_transaction()
+    begin_with_record("markers")
+    producer.abort_transaction()
+
+    begin_with_record("long")
+    producer.commit_transaction()
+    while True:
+        begin_with_record("long")
+        time.sleep(100)
+        producer.commit_transaction()
 
 
 def rare_commits():
+    """Commits after its first records, and then only every three minutes."""
     consumer = subscribe("events", {"auto.commit.interval.ms": 180_000})
-    list(itertools.islice(records(consumer), 12))
+    for _ in itertools.islice(records(consumer), 12):
+        pass
     consumer.commit(asynchronous=False)
     read(consumer)
 
 
 def batch_job():
+    """Reads for a short time, and has no member between its runs."""
     while True:
         with closing(subscribe("compacted")) as consumer:
             read(consumer, 12)
@@ -93,15 +108,21 @@ def batch_job():
 
 
 def idle():
+    """Reads a topic that gets no records."""
     read(subscribe("idle"))
 
 
 def behind_markers():
+    """Reads a topic that ends with transaction markers and an aborted record."""
     read(subscribe("markers"))
 
 
 def behind_transaction():
+    """Reads a topic that ends with an open transaction most of the time."""
     read(subscribe("long"))
+
+
+# Faulty applications
 
 
 def prefetching():
@@ -119,18 +140,21 @@ def read_until_poison(consumer):
 
 
 def crashing():
-    """Commits in batches, so it restarts at a valid record before the one that it fails on."""
+    """Ends at the poison record, and starts again. It only commits every third record, so it
+    restarts at a valid record before the one that it fails on.
+    """
     while True:
         with closing(subscribe("single", MANUAL)) as consumer:
-            for record in itertools.takewhile(
-                lambda record: record.offset() != POISON_OFFSET, records(consumer)
-            ):
+            for record in records(consumer):
+                if record.offset() == POISON_OFFSET:
+                    break
                 if record.offset() % 3 == 2:
                     consumer.commit(record, asynchronous=False)
         time.sleep(10)
 
 
 def retrying():
+    """Stays in its group, and fetches the poison record again and again."""
     consumer = subscribe("single", MANUAL)
     while True:
         read_until_poison(consumer)
@@ -139,20 +163,24 @@ def retrying():
 
 
 def slow():
+    """Processes records more slowly than they are written."""
     for _ in records(subscribe("single")):
         time.sleep(2)
 
 
 def blocked():
+    """Reads a topic in which the check leaves a hanging transaction."""
     read(subscribe("hanging"))
 
 
 def blocked_without_members():
+    """Reads one record of that topic, and leaves its group."""
     with closing(subscribe("hanging")) as consumer:
         next(records(consumer))
 
 
 def oversized():
+    """Keeps sending records that the broker rejects as too large."""
     producer = Producer(settings())
     while True:
         with suppress(KafkaException):
@@ -161,6 +189,7 @@ def oversized():
 
 
 def fail(failure):
+    """Ends the whole process after an exception in any thread."""
     traceback.print_exception(failure.exc_value)
     os._exit(1)
 

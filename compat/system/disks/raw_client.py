@@ -5,25 +5,45 @@ byte.
 import functools
 import os
 import socket
-import struct
 import time
 from dataclasses import dataclass
+from operator import itemgetter
 
-from compat.lib.batches import CONTROL, HEADER, TRANSACTIONAL, crc32c
+from compat.lib.batches import CONTROL, CRC_START, HEADER, MAGIC, TRANSACTIONAL, Header, crc32c
 from compat.lib.beside import PATIENCE
 from compat.lib.cluster.broker import serves
 from compat.lib.harness import CheckFailed
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
 
-OFFSET_OUT_OF_RANGE, CORRUPT_MESSAGE, UNKNOWN_TOPIC_OR_PARTITION = 1, 2, 3
+OFFSET_OUT_OF_RANGE = 1
+CORRUPT_MESSAGE = 2
+UNKNOWN_TOPIC_OR_PARTITION = 3
 # Errors while a leader or a coordinator starts, or while the previous transaction ends.
-NOT_READY = {UNKNOWN_TOPIC_OR_PARTITION, 5, 6, 14, 15, 16, 51, 78}
-EARLIEST, LATEST = -2, -1
+NOT_READY = {
+    UNKNOWN_TOPIC_OR_PARTITION,
+    5,  # LEADER_NOT_AVAILABLE
+    6,  # NOT_LEADER_OR_FOLLOWER
+    14,  # COORDINATOR_LOAD_IN_PROGRESS
+    15,  # COORDINATOR_NOT_AVAILABLE
+    16,  # NOT_COORDINATOR
+    51,  # CONCURRENT_TRANSACTIONS
+    78,  # OFFSET_NOT_AVAILABLE
+}
+
+# The special timestamps of ListOffsets.
+EARLIEST = -2
+LATEST = -1
+
 WAIT_S = 10 * PATIENCE
-# The checksum covers a batch from this position on. The base offset, length, leader epoch and magic
-# byte come before it.
-CHECKED_FROM = 21
+
+# The checksum covers a batch from this position on.
+CHECKED_FROM = CRC_START
+# The position of the key in a control batch. Five fields of one byte each precede it in its record:
+# the length, the attributes, the two deltas, and the length of the key.
+CONTROL_KEY_START = HEADER.size + 5
+# The key of the control record that aborts a transaction: version 0 and type 0.
+ABORT_KEY = bytes(4)
 
 
 @functools.cache
@@ -54,35 +74,34 @@ class Rejected(CheckFailed):
         self.code = code
 
 
-@dataclass(frozen=True)
+@dataclass(unsafe_hash=True)
 class Batch:
-    """A record batch as the broker stores it."""
+    """A record batch as the broker stores it. Two batches are equal if their bytes are."""
 
     data: bytes
 
     def __post_init__(self):
-        first, _, epoch, _, _, attributes, delta, _, timestamp, producer_id, *_ = (
-            HEADER.unpack_from(self.data)
-        )
-        self.__dict__.update(
-            offset=first,
-            next_offset=first + delta + 1,
-            leader_epoch=epoch,
-            timestamp=timestamp,
-            producer_id=producer_id,
-            is_marker=bool(attributes & CONTROL),
-            is_transactional=bool(attributes & TRANSACTIONAL),
-        )
+        self.header = Header.decode(self.data)
+        self.offset = self.header.base_offset
+        self.next_offset = self.header.last_offset + 1
+        self.leader_epoch = self.header.leader_epoch
+        self.timestamp = self.header.max_timestamp
+        self.producer_id = self.header.producer_id
+        self.is_marker = bool(self.header.attributes & CONTROL)
+        self.is_transactional = bool(self.header.attributes & TRANSACTIONAL)
+
+    @property
+    def is_abort_marker(self):
+        return self.is_marker and self.data.startswith(ABORT_KEY, CONTROL_KEY_START)
 
     @property
     def content(self):
+        """The bytes that the checksum covers. They exclude the offset and the leader epoch."""
         return self.data[CHECKED_FROM:]
 
     @property
     def has_valid_crc(self):
-        return self.data[16] == 2 and self.data[17:CHECKED_FROM] == struct.pack(
-            ">I", _checksum(self.content)
-        )
+        return self.header.magic == MAGIC and self.header.crc == _checksum(self.content)
 
 
 # The checks read the same batches again and again.
@@ -91,14 +110,16 @@ _checksum = functools.lru_cache(maxsize=100_000)(crc32c)
 
 def split(data):
     """Returns the complete batches at the start of `data`."""
-    found, at = [], 0
-    while at + HEADER.size <= len(data):
-        end = at + 12 + struct.unpack_from(">i", data, at + 8)[0]
-        if not at + HEADER.size <= end <= len(data):
+    batches = []
+    position = 0
+    while position + HEADER.size <= len(data):
+        size = Header.decode(data, position).batch_bytes
+        # Stop at a damaged length, and at a batch that is cut off.
+        if size < HEADER.size or position + size > len(data):
             break
-        found.append(Batch(data[at:end]))
-        at = end
-    return found
+        batches.append(Batch(data[position : position + size]))
+        position += size
+    return batches
 
 
 @dataclass
@@ -118,7 +139,9 @@ class Client:
     def __init__(self, broker):
         self.connection = Connection(schemas(), broker.bootstrap)
         self.connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.node_id, self.wait_s = getattr(broker, "id", 1), WAIT_S
+        # Only the members of a cluster have the attribute `id`. A single broker is node 1.
+        self.node_id = getattr(broker, "id", 1)
+        self.wait_s = WAIT_S
 
     def __enter__(self):
         return self
@@ -127,7 +150,9 @@ class Client:
         self.connection.close()
 
     def call(self, api, version, request, part=lambda response: response, accepted=()):
-        """Returns the `part` of the response that has the error code."""
+        """Sends a request. The function `part` selects the part of the response that has the error
+        code, which is returned. Raises Rejected for an error that is not in `accepted`.
+        """
         deadline = time.monotonic() + self.wait_s
         while True:
             try:
@@ -136,6 +161,7 @@ class Client:
                 response = None
             if response is None:
                 raise Disconnected(f"the connection was closed during {api}")
+
             result = part(response)
             code = result.get("ErrorCode", 0)
             if code == 0 or code in accepted:
@@ -174,19 +200,16 @@ class Client:
 
     def topics(self):
         """Returns the partitions of the Metadata response by topic name."""
-        topics = self.call("Metadata", 12, {"Topics": None, "AllowAutoTopicCreation": False})[
-            "Topics"
-        ]
+        response = self.call("Metadata", 12, {"Topics": None, "AllowAutoTopicCreation": False})
+        by_index = itemgetter("PartitionIndex")
         return {
-            topic["Name"]: sorted(
-                topic["Partitions"], key=lambda partition: partition["PartitionIndex"]
-            )
-            for topic in topics
+            topic["Name"]: sorted(topic["Partitions"], key=by_index) for topic in response["Topics"]
         }
 
     def produce(self, partition, data, acks=-1, transactional_id=None):
         """Returns the base offset."""
-        topic = {"Name": partition[0], "PartitionData": [{"Index": partition[1], "Records": data}]}
+        name, index = partition
+        topic = {"Name": name, "PartitionData": [{"Index": index, "Records": data}]}
         request = {
             "TransactionalId": transactional_id,
             "Acks": acks,
@@ -201,12 +224,9 @@ class Client:
         )["BaseOffset"]
 
     def fetch(self, partition, offset, committed=False, max_bytes=1 << 20, wait_ms=0):
-        topic = {
-            "Topic": partition[0],
-            "Partitions": [
-                {"Partition": partition[1], "FetchOffset": offset, "PartitionMaxBytes": max_bytes}
-            ],
-        }
+        name, index = partition
+        requested = {"Partition": index, "FetchOffset": offset, "PartitionMaxBytes": max_bytes}
+        topic = {"Topic": name, "Partitions": [requested]}
         request = {
             "MaxWaitMs": wait_ms,
             "MinBytes": 1,
@@ -228,55 +248,40 @@ class Client:
         """Returns all batches of a partition. With `committed`, waits for open transactions and
         omits aborted batches and markers.
         """
-        offset, end, found = (
-            self.offset_at(partition, EARLIEST),
-            self.offset_at(partition, LATEST),
-            [],
-        )
+        offset = self.offset_at(partition, EARLIEST)
+        end = self.offset_at(partition, LATEST)
         deadline = time.monotonic() + WAIT_S
+
+        batches = []
         while offset < end:
             fetched = self.fetch(partition, offset, committed, wait_ms=100)
-            found += [
-                batch
-                for batch in fetched.batches
-                if not committed or not (batch.is_marker or batch.offset in fetched.aborted)
-            ]
-            offset = fetched.batches[-1].next_offset if fetched.batches else offset
+            for batch in fetched.batches:
+                is_visible = not batch.is_marker and batch.offset not in fetched.aborted
+                if is_visible or not committed:
+                    batches.append(batch)
+                offset = batch.next_offset
+
             if time.monotonic() > deadline:
                 raise CheckFailed(
                     f"{partition} ends at offset {end}, but cannot be read from offset {offset}"
                 )
-        return found
+        return batches
 
     def offset_at(self, partition, timestamp, replica_id=-1):
-        topic = {
-            "Name": partition[0],
-            "Partitions": [{"PartitionIndex": partition[1], "Timestamp": timestamp}],
+        request = {
+            "ReplicaId": replica_id,
+            "Topics": _one_partition(partition, Timestamp=timestamp),
         }
-        return self.call(
-            "ListOffsets",
-            7,
-            {"ReplicaId": replica_id, "Topics": [topic]},
-            lambda response: response["Topics"][0]["Partitions"][0],
-        )["Offset"]
+        return self.call("ListOffsets", 7, request, _first_partition)["Offset"]
 
     def delete_records(self, partition, offset):
-        topic = {
-            "Name": partition[0],
-            "Partitions": [{"PartitionIndex": partition[1], "Offset": offset}],
-        }
-        self.call(
-            "DeleteRecords",
-            2,
-            {"Topics": [topic], "TimeoutMs": 30_000},
-            lambda response: response["Topics"][0]["Partitions"][0],
-        )
+        request = {"Topics": _one_partition(partition, Offset=offset), "TimeoutMs": 30_000}
+        self.call("DeleteRecords", 2, request, _first_partition)
 
     def find_coordinator(self, key, transactional=False):
         """Returns the node id. The first request creates the internal topic."""
-        return self.call("FindCoordinator", 3, {"Key": key, "KeyType": int(transactional)})[
-            "NodeId"
-        ]
+        request = {"Key": key, "KeyType": int(transactional)}
+        return self.call("FindCoordinator", 3, request)["NodeId"]
 
     def init_producer(self, transactional_id=None):
         """Returns the producer id and epoch."""
@@ -289,57 +294,56 @@ class Client:
 
     def end_transaction(self, transactional_id, producer, commit):
         """Returns the producer id and epoch for the next transaction."""
+        producer_id, epoch = producer
         result = self.call(
             "EndTxn",
             5,
             {
                 "TransactionalId": transactional_id,
-                "ProducerId": producer[0],
-                "ProducerEpoch": producer[1],
+                "ProducerId": producer_id,
+                "ProducerEpoch": epoch,
                 "Committed": commit,
             },
         )
         return result["ProducerId"], result["ProducerEpoch"]
 
     def commit_offset(self, group, partition, offset):
-        topic = {
-            "Name": partition[0],
-            "Partitions": [{"PartitionIndex": partition[1], "CommittedOffset": offset}],
-        }
-        self.call(
-            "OffsetCommit",
-            8,
-            {"GroupId": group, "Topics": [topic]},
-            lambda response: response["Topics"][0]["Partitions"][0],
-        )
+        request = {"GroupId": group, "Topics": _one_partition(partition, CommittedOffset=offset)}
+        self.call("OffsetCommit", 8, request, _first_partition)
 
     def committed_offset(self, group, partition):
-        result = self.call(
-            "OffsetFetch",
-            7,
-            {
-                "GroupId": group,
-                "Topics": [{"Name": partition[0], "PartitionIndexes": [partition[1]]}],
-            },
-        )
-        return result["Topics"][0]["Partitions"][0]["CommittedOffset"]
+        name, index = partition
+        request = {"GroupId": group, "Topics": [{"Name": name, "PartitionIndexes": [index]}]}
+        return _first_partition(self.call("OffsetFetch", 7, request))["CommittedOffset"]
+
+
+def _one_partition(partition, **fields):
+    """Returns the field `Topics` of a request for one partition."""
+    name, index = partition
+    return [{"Name": name, "Partitions": [{"PartitionIndex": index, **fields}]}]
+
+
+def _first_partition(response):
+    return response["Topics"][0]["Partitions"][0]
 
 
 def _aborted(batches, transactions):
-    """Applies the list of aborted transactions as the Java consumer does."""
-    pending, producers, aborted = (
-        sorted((txn["FirstOffset"], txn["ProducerId"]) for txn in transactions),
-        set(),
-        set(),
-    )
+    """Returns the base offsets of the aborted batches. Applies the list of aborted transactions in
+    a Fetch response as the Java consumer does.
+    """
+    upcoming = sorted(transactions, key=itemgetter("FirstOffset"))
+    # The producers that are inside an aborted transaction at the current batch.
+    aborting_producers = set()
+    aborted = set()
     for batch in batches:
-        while pending and pending[0][0] < batch.next_offset:
-            producers.add(pending.pop(0)[1])
+        while upcoming and upcoming[0]["FirstOffset"] < batch.next_offset:
+            transaction = upcoming.pop(0)
+            aborting_producers.add(transaction["ProducerId"])
+
         if batch.is_marker:
-            # The key of the control record is a version and a type, which is 0 for an abort.
-            if batch.data[HEADER.size + 5 : HEADER.size + 9] == bytes(4):
-                producers.discard(batch.producer_id)
-        elif batch.is_transactional and batch.producer_id in producers:
+            if batch.is_abort_marker:
+                aborting_producers.discard(batch.producer_id)
+        elif batch.is_transactional and batch.producer_id in aborting_producers:
             aborted.add(batch.offset)
     return aborted
 

@@ -22,9 +22,17 @@ SETTINGS = {"replica.fetch.max.bytes": 20000}
 FOLLOWER_RATE = "follower.replication.throttled.rate"
 # DYNAMIC_TOPIC_CONFIG, DYNAMIC_BROKER_CONFIG, DYNAMIC_DEFAULT_BROKER_CONFIG
 TOPIC_SOURCE, BROKER_SOURCE, DEFAULT_SOURCE = 1, 2, 3
-# AlterReplicaLogDirs, ElectLeaders, IncrementalAlterConfigs, AlterPartitionReassignments,
-# UnregisterBroker
-WRITES = (34, 43, 44, 45, 64)
+# The API keys of the requests that change the cluster.
+WRITES = (
+    34,  # AlterReplicaLogDirs
+    43,  # ElectLeaders
+    44,  # IncrementalAlterConfigs
+    45,  # AlterPartitionReassignments
+    64,  # UnregisterBroker
+)
+# Ottla's private tagged field of DescribeConfigs, which also requests the keys of the balancer.
+ALL_FIELD = {"name": "All", "type": "bool", "versions": "4+", "taggedVersions": "4+", "tag": 20308}
+SIZE_PREFIX_BYTES = 4
 
 
 class Command(Beside):
@@ -68,22 +76,25 @@ def start(
 
 
 def roll(cluster, *options, rc=0):
-    """Runs `ottla cluster roll`, and returns the ids of the restarted nodes. Its command creates a
-    file for the node, and waits for the restart.
+    """Runs `ottla cluster roll`, and returns the ids of the restarted nodes.
+
+    Only this process can restart the nodes. The script that the command runs for each node
+    therefore creates a file with the node's id as its name, and waits until the file is gone. This
+    function restarts that node, and then deletes the file.
     """
     requests = cluster.ctx.work_dir / cluster.ctx.unique("roll")
     requests.mkdir()
     script = (
         f'f={shlex.quote(str(requests))}/{{id}}; touch "$f"; while [ -e "$f" ]; do sleep 0.1; done'
     )
-    command, restarted = (
-        Command(cluster, "cluster", "roll", "--yes", *options, "--exec", script),
-        [],
-    )
+    command = Command(cluster, "cluster", "roll", "--yes", *options, "--exec", script)
+
+    restarted = []
     while command.process.poll() is None:
         for request in requests.iterdir():
-            restarted.append(int(request.name))
-            cluster[restarted[-1]].restart()
+            node_id = int(request.name)
+            cluster[node_id].restart()
+            restarted.append(node_id)
             request.unlink()
         time.sleep(0.1)
     assert command.process.returncode == rc, command.path.read_text()
@@ -120,11 +131,11 @@ def replicas(cluster):
 
 def running(cluster):
     """Waits until moves of the balancer are running, and returns them."""
-    return eventually(
-        lambda: [move for move in status(cluster)["running"] if move["is_own"]],
-        "moves are running",
-        30,
-    )
+
+    def own_moves():
+        return [move for move in status(cluster)["running"] if move["is_own"]]
+
+    return eventually(own_moves, "moves are running", timeout_s=30)
 
 
 def create(cluster, topic, *assignments, kilobytes=200, **configs):
@@ -156,76 +167,69 @@ def configure(cluster, resource, name, value):
     """Sets a config, or deletes it for None. Unlike Cluster.alter, this creates no topic, so
     brokers may be cordoned.
     """
-    run(
-        cluster,
-        "config",
-        *(["unset", resource, name] if value is None else ["set", resource, f"{name}={value}"]),
-    )
+    if value is None:
+        run(cluster, "config", "unset", resource, name)
+    else:
+        run(cluster, "config", "set", resource, f"{name}={value}")
 
 
 def hold(cluster, *brokers, bytes_per_s=1):
-    """Sets an operator's rate at which these brokers copy. The balancer never changes it. None
-    deletes it.
+    """Holds back the moves to these brokers with a follower throttle. The balancer never changes a
+    throttle that an operator has set. The rate None deletes it.
     """
     for broker in brokers:
         configure(cluster, f"broker/{broker}", FOLLOWER_RATE, bytes_per_s)
 
 
 def configs(cluster):
-    """Returns the dynamic configs of the topics, the running brokers and their default."""
+    """Returns the dynamic configs of the topics, the running brokers and their default. Each key is
+    a pair of resource name and config name.
+    """
     status(cluster)  # Waits until all brokers have the latest metadata.
-    topics = [topic["Name"] for topic in cluster.any.call("Metadata", Topics=None)["Topics"]]
-    resources = [(cluster.any, TOPIC_RESOURCE, topic, TOPIC_SOURCE) for topic in topics] + [
-        (cluster.any, BROKER_RESOURCE, "", DEFAULT_SOURCE)
-    ]
-    resources += [
-        (node, BROKER_RESOURCE, str(node.id), BROKER_SOURCE)
-        for node in cluster.brokers
-        if node.running()
-    ]
-    found = {}
-    for node, kind, name, source in resources:
-        found.update(
-            {
-                (name, config["Name"]): config["Value"]
-                for config in _describe_all(node, kind, name)
-                if config["ConfigSource"] == source
-            }
-        )
-    # The controller keeps these markers after a decommission.
-    return {
-        key: value
-        for key, value in found.items()
-        if not key[1].startswith("ottla.balancer.decommissioned.")
+
+    values = {}
+    for topic in cluster.any.call("Metadata", Topics=None)["Topics"]:
+        values |= _configs_from(TOPIC_SOURCE, cluster.any, TOPIC_RESOURCE, topic["Name"])
+    values |= _configs_from(DEFAULT_SOURCE, cluster.any, BROKER_RESOURCE, "")
+    for node in [node for node in cluster.brokers if node.running()]:
+        values |= _configs_from(BROKER_SOURCE, node, BROKER_RESOURCE, str(node.id))
+    return values
+
+
+def _configs_from(source, node, resource_type, resource_name):
+    """Returns the configs of one resource that have this source, in the format of configs()."""
+    values = {}
+    for config in _describe_all(node, resource_type, resource_name):
+        # The controller keeps these markers after a decommission.
+        is_marker = config["Name"].startswith("ottla.balancer.decommissioned.")
+        if config["ConfigSource"] == source and not is_marker:
+            values[resource_name, config["Name"]] = config["Value"]
+    return values
+
+
+def _with_all_field(schemas):
+    """Returns a copy of Kafka's schemas in which DescribeConfigs has ALL_FIELD. The original is
+    cached and shared, so it must not change.
+    """
+    request = schemas["DescribeConfigsRequest"]
+    extended_request = {**request, "fields": [*request["fields"], ALL_FIELD]}
+
+    extended = copy.copy(schemas)
+    extended._by_name = {**schemas._by_name, "DescribeConfigsRequest": extended_request}
+    return extended
+
+
+def _describe_all(node, resource_type, resource_name):
+    """Returns the configs of a resource, including the keys of the balancer."""
+    resource = {
+        "ResourceType": resource_type,
+        "ResourceName": resource_name,
+        "ConfigurationKeys": None,
     }
-
-
-def _describe_all(node, kind, name):
-    """Sends DescribeConfigs with the private field that requests the keys of the balancer."""
     try:
         with closing(node.connect()) as connection:
-            schemas = connection.schemas = copy.copy(connection.schemas)
-            request = copy.deepcopy(schemas["DescribeConfigsRequest"])
-            request["fields"].append(
-                {
-                    "name": "All",
-                    "type": "bool",
-                    "versions": "4+",
-                    "taggedVersions": "4+",
-                    "tag": 20308,
-                }
-            )
-            schemas._by_name = {**schemas._by_name, "DescribeConfigsRequest": request}
-            response = connection.call(
-                "DescribeConfigs",
-                4,
-                {
-                    "Resources": [
-                        {"ResourceType": kind, "ResourceName": name, "ConfigurationKeys": None}
-                    ],
-                    "All": True,
-                },
-            )
+            connection.schemas = _with_all_field(connection.schemas)
+            response = connection.call("DescribeConfigs", 4, {"Resources": [resource], "All": True})
     except OSError as error:
         raise CheckFailed(f"DescribeConfigs request to node {node.id} failed: {error}") from None
     expect(response, f"node {node.id} closed the connection")
@@ -233,12 +237,11 @@ def _describe_all(node, kind, name):
 
 
 def expect_configs(cluster, expected):
-    eventually(
-        lambda: expect_eq(configs(cluster), expected, "dynamic configs") or True,
-        "the balancer has cleaned up",
-        20,
-        interval_s=1,
-    )
+    def has_expected_configs():
+        expect_eq(configs(cluster), expected, "dynamic configs")
+        return True
+
+    eventually(has_expected_configs, "the balancer has cleaned up", timeout_s=20, interval_s=1)
 
 
 def log_lines(cluster, pattern):
@@ -252,21 +255,25 @@ def log_lines(cluster, pattern):
 
 
 def wait_until_unregistered(cluster, *brokers, timeout_s=60):
-    eventually(
-        lambda: expect(not replicas(cluster).keys() & set(brokers), str(status(cluster))) or True,
-        f"{brokers} are unregistered",
-        timeout_s,
-        1,
-    )
+    def are_unregistered():
+        registered = replicas(cluster).keys()
+        expect(registered.isdisjoint(brokers), str(status(cluster)))
+        return True
+
+    eventually(are_unregistered, f"{brokers} are unregistered", timeout_s, interval_s=1)
 
 
 class Proxies:
-    """Proxies for the clients of brokers. They kill `command` when the brokers have executed
-    `remaining` changes.
+    """Proxies between clients and brokers, which interrupt a command at a chosen point.
+
+    A check sets `command` to a running Command, and `remaining` to a number of WRITES. When the
+    brokers have executed that many, the command is killed before it gets the last response.
     """
 
     def __init__(self):
-        self.command, self.remaining, self.servers = None, 0, []
+        self.command = None
+        self.remaining = 0
+        self.servers = []
         # Delay of the first response on each connection.
         self.connect_delay_s = 0
 
@@ -275,9 +282,11 @@ class Proxies:
         server = socket.create_server(("127.0.0.1", 0))
         self.servers.append(server)
         threading.Thread(target=self._accept, args=(server, node.port), daemon=True).start()
-        node.overrides["advertised.listeners"] = node.properties()["listeners"].replace(
-            node.bootstrap, f"127.0.0.1:{server.getsockname()[1]}"
-        )
+
+        _, proxy_port = server.getsockname()
+        listeners = node.properties()["listeners"]
+        advertised = listeners.replace(node.bootstrap, f"127.0.0.1:{proxy_port}")
+        node.overrides["advertised.listeners"] = advertised
 
     def stop(self):
         for server in self.servers:
@@ -295,18 +304,25 @@ class Proxies:
         try:
             with client, socket.create_connection(("127.0.0.1", port)) as broker:
                 time.sleep(self.connect_delay_s)
-                while request := _frame(client):
+                while request := _read_frame(client):
                     broker.sendall(request)
-                    response = _frame(broker)
-                    if struct.unpack_from(">h", request, 4)[0] in WRITES:
-                        self.remaining -= 1
-                        if self.remaining == 0:
-                            self.command.kill9()
+                    response = _read_frame(broker)
+                    self._count_executed(request)
                     client.sendall(response)
         except OSError:
-            pass
+            pass  # closed by either side
+
+    def _count_executed(self, request):
+        (api_key,) = struct.unpack_from(">h", request, SIZE_PREFIX_BYTES)
+        if api_key in WRITES:
+            self.remaining -= 1
+            if self.remaining == 0:
+                self.command.kill9()
 
 
-def _frame(connection):
-    size = connection.recv(4, socket.MSG_WAITALL)
-    return size and size + connection.recv(int.from_bytes(size, "big"), socket.MSG_WAITALL)
+def _read_frame(connection):
+    """Returns a request or a response with its size prefix, or no bytes at the end of the input."""
+    prefix = connection.recv(SIZE_PREFIX_BYTES, socket.MSG_WAITALL)
+    if not prefix:
+        return b""
+    return prefix + connection.recv(int.from_bytes(prefix, "big"), socket.MSG_WAITALL)

@@ -18,7 +18,10 @@ from compat.lib.ports import free_ports
 
 HERE = Path(__file__).parent
 BUCKET = "bucket"
-AZURE_ACCOUNT, AZURE_KEY = "ottla", "c2VjcmV0LWtleS1vZi10aGUtY2hlY2tz"
+AZURE_ACCOUNT = "ottla"
+AZURE_KEY = "c2VjcmV0LWtleS1vZi10aGUtY2hlY2tz"
+# moto, the simulator of S3, does not verify signatures, so this header has none.
+S3_HEADERS = {"Authorization": "AWS4-HMAC-SHA256 Credential=id/0/us-east-1/s3/aws4_request"}
 CREATE_CONTAINER = """
 const {BlobServiceClient} = require("@azure/storage-blob");
 BlobServiceClient.fromConnectionString(process.argv[1]).createContainer(process.argv[2]);
@@ -54,12 +57,7 @@ class Server:
     def request(self, method, path, body=None):
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
         try:
-            connection.request(
-                method,
-                path,
-                body,
-                {"Authorization": "AWS4-HMAC-SHA256 Credential=id/0/us-east-1/s3/aws4_request"},
-            )
+            connection.request(method, path, body, S3_HEADERS)
             response = connection.getresponse()
             return response.status, response.read()
         except OSError as error:
@@ -97,7 +95,8 @@ def minio_settings(ctx):
 
 def azure_settings(ctx):
     """Starts Azurite, and returns the settings of a broker that uses it."""
-    modules, (port,) = toolchains.node_modules("azurite", HERE / "azurite"), free_ports(1)
+    modules = toolchains.node_modules("azurite", HERE / "azurite")
+    (port,) = free_ports(1)
     env = {
         "PATH": str(Path(shutil.which("node")).parent),
         "NODE_PATH": str(modules),
@@ -114,7 +113,11 @@ def azure_settings(ctx):
         "--disableTelemetry",
         env=env,
     )
-    connection = f"DefaultEndpointsProtocol=http;AccountName={AZURE_ACCOUNT};AccountKey={AZURE_KEY};BlobEndpoint=http://127.0.0.1:{port}/{AZURE_ACCOUNT}"
+
+    connection = (
+        f"DefaultEndpointsProtocol=http;AccountName={AZURE_ACCOUNT};AccountKey={AZURE_KEY};"
+        f"BlobEndpoint=http://127.0.0.1:{port}/{AZURE_ACCOUNT}"
+    )
     build.run(["node", "-e", CREATE_CONTAINER, connection, BUCKET], env=env)
     return {
         "ottla.tiered.url": f"az://{BUCKET}/prefix",
@@ -123,13 +126,20 @@ def azure_settings(ctx):
 
 
 class Proxy:
-    """An HTTP proxy for a store. `fault` is called with the method and the path of each request,
-    whose body is then in `last_body`. It can wait, and returns a status for an error response,
-    "damage", "truncate" or None. `bytes_per_second` limits the rate of each body.
+    """An HTTP proxy for a store. `bytes_per_second` limits the rate of each body.
+
+    The function `fault` is called with the method and the path of each request, whose body is then
+    in `last_body`. It may wait, and its result selects the response:
+
+    - None forwards the request and its response unchanged.
+    - A number is the status of an error response. The store does not get the request.
+    - "damage" flips a bit in the body of the response.
+    - "truncate" closes the connection after half of that body.
     """
 
     def __init__(self, ctx, target_port):
-        self.fault, self.bytes_per_second = lambda method, path: None, None
+        self.fault = lambda method, path: None
+        self.bytes_per_second = None
         proxy = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -150,27 +160,34 @@ class Proxy:
         ctx.processes.append(self)
 
     def forward(self, request, port):
-        body = b"".join(
-            request.rfile.read(end - start)
-            for start, end in self.pieces(int(request.headers.get("Content-Length", 0)))
+        request_size = int(request.headers.get("Content-Length", 0))
+        request_body = b"".join(
+            request.rfile.read(end - start) for start, end in self._throttled_ranges(request_size)
         )
-        self.last_body = body
+        self.last_body = request_body
+
         fault = self.fault(request.command, request.path)
-        status, headers, body = (
-            (fault, {}, b"") if isinstance(fault, int) else _send(port, request, body)
-        )
+        if isinstance(fault, int):
+            status, headers, body = fault, {}, b""
+        else:
+            status, headers, body = _send(port, request, request_body)
         if fault == "damage":
             body = body[:-1] + bytes([body[-1] ^ 1])
+
         request.send_response_only(status)
         for name, value in {"Content-Length": len(body), **headers}.items():
             request.send_header(name, value)
         request.end_headers()
-        for start, end in self.pieces(len(body) // 2 if fault == "truncate" else len(body)):
+
+        sent_size = len(body) // 2 if fault == "truncate" else len(body)
+        for start, end in self._throttled_ranges(sent_size):
             request.wfile.write(body[start:end])
         request.close_connection = fault == "truncate"
 
-    def pieces(self, size):
-        """Yields the ranges of a body at the rate of the link."""
+    def _throttled_ranges(self, size):
+        """Yields the start and end of each part of a body. With a rate limit, it yields ten parts
+        per second, and sleeps between them. Otherwise the body is a single part.
+        """
         rate = self.bytes_per_second
         step = rate // 10 if rate else max(size, 1)
         for start in range(0, size, step):

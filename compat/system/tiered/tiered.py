@@ -4,32 +4,39 @@ import urllib.request
 
 from compat.lib import text_batches
 from compat.lib.cluster.production import ProductionCluster
-from compat.lib.cluster.requests import ottla, succeeded
+from compat.lib.cluster.requests import first_partition, ottla, succeeded
 from compat.lib.harness import eventually, expect, expect_eq
 from compat.lib.ports import free_ports
 from compat.system.tiered import stores
 
-LATEST, EARLIEST, MAX_TIMESTAMP, EARLIEST_LOCAL, LATEST_TIERED, PENDING_UPLOAD = (
-    -1,
-    -2,
-    -3,
-    -4,
-    -5,
-    -6,
-)
-UNKNOWN_SERVER_ERROR, OFFSET_OUT_OF_RANGE = -1, 1
+# The special timestamps of ListOffsets.
+LATEST = -1
+EARLIEST = -2
+MAX_TIMESTAMP = -3
+EARLIEST_LOCAL = -4
+LATEST_TIERED = -5
+PENDING_UPLOAD = -6
+
+UNKNOWN_SERVER_ERROR = -1
+NO_ERROR = 0
+OFFSET_OUT_OF_RANGE = 1
+ELECTION_NOT_NEEDED = 84
+
 METADATA_TOPIC = "__remote_log_metadata"
+METADATA_PARTITIONS = 2
 SETTINGS = {
     "remote.log.manager.task.interval.ms": 200,
-    "rlmm.config.remote.log.metadata.topic.num.partitions": 2,
+    "rlmm.config.remote.log.metadata.topic.num.partitions": METADATA_PARTITIONS,
 }
 # All records leave the disk as soon as they are copied.
 TIERED = {"remote_storage_enable": "true", "local_retention_ms": 1}
 
 
 def tiered_cluster(ctx, brokers=1, store=None, start=True, **options):
-    """Returns a single combined node, or brokers with a dedicated controller. `store` has settings;
-    by default, the store is a directory.
+    """Returns a cluster of a single combined node, or of brokers with a dedicated controller.
+
+    `store` has the settings for an object store. By default, the store is the directory
+    `cluster.root`. Each broker serves metrics at its `metrics_port`.
     """
     root = ctx.work_dir / "store"
     settings = {**SETTINGS, "ottla.tiered.url": f"file://{root}", **(store or {})}
@@ -46,13 +53,18 @@ def tiered_cluster(ctx, brokers=1, store=None, start=True, **options):
 
 
 def behind_proxy(ctx, brokers=1, **settings):
-    """Returns a cluster whose store is S3, and the proxy between them."""
+    """Returns a cluster whose store is S3, and the proxy between them. `cluster.stored_keys()`
+    returns the number of objects in the store.
+    """
     server = stores.s3(ctx)
     proxy = stores.Proxy(ctx, server.port)
     cluster = tiered_cluster(ctx, brokers, {**stores.s3_settings(proxy.port), **settings})
-    cluster.stored_keys = lambda: server.request("GET", f"/{stores.BUCKET}?list-type=2")[1].count(
-        b"<Key>"
-    )
+
+    def count_keys():
+        _status, listing = server.request("GET", f"/{stores.BUCKET}?list-type=2")
+        return listing.count(b"<Key>")
+
+    cluster.stored_keys = count_keys
     return cluster, proxy
 
 
@@ -62,17 +74,15 @@ def objects(cluster, suffix="*"):
 
 def list_offset(node, topic, timestamp):
     topics = [{"Name": topic, "Partitions": [{"Timestamp": timestamp}]}]
-    return succeeded(
-        node.call("ListOffsets", version=11, ReplicaId=-1, Topics=topics)["Topics"][0][
-            "Partitions"
-        ][0]
-    )
+    response = node.call("ListOffsets", version=11, ReplicaId=-1, Topics=topics)
+    return succeeded(first_partition(response))
 
 
 def offset(cluster, topic, timestamp):
-    return eventually(
-        lambda: list_offset(cluster.leader(topic), topic, timestamp), "the leader lists an offset"
-    )["Offset"]
+    def ask_leader():
+        return list_offset(cluster.leader(topic), topic, timestamp)
+
+    return eventually(ask_leader, "the leader lists an offset")["Offset"]
 
 
 def wait_until_remote(cluster, topic):
@@ -80,14 +90,13 @@ def wait_until_remote(cluster, topic):
     replicas = [
         cluster[replica] for replica in cluster.state(topic).replicas if cluster[replica].running()
     ]
-    eventually(
-        lambda: (
-            offset(cluster, topic, EARLIEST_LOCAL) == offset(cluster, topic, LATEST)
-            and not any(node.stored(topic) for node in replicas)
-        ),
-        f"all records of {topic} are only in remote storage",
-        30,
-    )
+
+    def is_remote():
+        if offset(cluster, topic, EARLIEST_LOCAL) != offset(cluster, topic, LATEST):
+            return False
+        return not any(node.stored(topic) for node in replicas)
+
+    eventually(is_remote, f"all records of {topic} are only in remote storage", timeout_s=30)
 
 
 def write_segments(cluster, topic, *segments):
@@ -99,12 +108,15 @@ def write_segments(cluster, topic, *segments):
 
 
 def three_segments(ctx, brokers=3, replicas=(1, 2), **options):
-    """Returns a cluster whose topic `t` has nine values in at least three remote segments."""
+    """Returns a cluster whose topic `t` has at least three remote segments, and its nine values."""
     cluster = tiered_cluster(ctx, brokers, **options)
     cluster.create("t", list(replicas), **TIERED)
-    return cluster, write_segments(
-        cluster, "t", *(text_batches.numbered(3, name) for name in "abc")
-    )
+    return cluster, _write_three_segments(cluster)
+
+
+def _write_three_segments(cluster):
+    segments = [text_batches.numbered(3, prefix) for prefix in ("a", "b", "c")]
+    return write_segments(cluster, "t", *segments)
 
 
 def with_fragile_metadata(ctx):
@@ -112,18 +124,21 @@ def with_fragile_metadata(ctx):
     metadata topic.
     """
     cluster = tiered_cluster(ctx)
+    # The short retention has no effect while the cleanup policy is empty.
     cluster.create(METADATA_TOPIC, [1], [1], retention_ms=1, cleanup_policy="")
     cluster.create("t", [1], **TIERED)
-    write_segments(cluster, "t", *(text_batches.numbered(3, name) for name in "abc"))
+    _write_three_segments(cluster)
+
+    def is_metadata_empty():
+        for partition in range(METADATA_PARTITIONS):
+            start, end = cluster.offsets(METADATA_TOPIC, partition)
+            if start != end:
+                return False
+        return True
 
     def lose_metadata():
         cluster.alter(METADATA_TOPIC, cleanup_policy="delete")
-        eventually(
-            lambda: all(
-                len(set(cluster.offsets(METADATA_TOPIC, partition))) == 1 for partition in range(2)
-            ),
-            "the metadata expires",
-        )
+        eventually(is_metadata_empty, "the metadata expires")
         cluster[1].restart()
 
     return cluster, lose_metadata
@@ -136,14 +151,19 @@ def after_unclean_election(ctx):
     cluster = tiered_cluster(ctx, 4)
     cluster.create("t", [1, 2], **TIERED)
     values = write_segments(cluster, "t", ["common"])
-    for partition in range(2):
+
+    # The metadata topic must stay available while brokers 1 and 2 are stopped.
+    for partition in range(METADATA_PARTITIONS):
         cluster.move(METADATA_TOPIC, [3, 4], partition)
+
     cluster[2].stop()
     write_segments(cluster, "t", ["lost0"], ["lost1", "lost2"])
     cluster[1].stop()
     cluster[2].start()
+
     eventually(
-        lambda: cluster.elect("t", is_unclean=True) in (0, 84), "the unclean election succeeds"
+        lambda: cluster.elect("t", is_unclean=True) in (NO_ERROR, ELECTION_NOT_NEEDED),
+        "the unclean election succeeds",
     )
     return cluster, values
 
@@ -155,52 +175,46 @@ def tier(cluster, verb, *arguments):
 
 
 def consume(node, topic, start=0, is_committed=True):
-    """Returns the records up to the last stable offset. Fails at an error."""
+    """Returns the records up to the last stable offset. Fails if an error persists."""
     records = []
+    position = start
 
-    def fetch():
-        nonlocal start
+    # After a failed fetch, the next attempt continues at the same position.
+    def read_to_end():
+        nonlocal position
         while True:
-            response = succeeded(node.fetch(topic, start, IsolationLevel=int(is_committed)))
-            batches = [
-                batch
-                for batch in text_batches.decode(response["Records"] or b"")
-                if batch.last >= start
-            ]
+            response = succeeded(node.fetch(topic, position, IsolationLevel=int(is_committed)))
+            all_batches = text_batches.decode(response["Records"] or b"")
+            batches = [batch for batch in all_batches if batch.last >= position]
             if not batches:
-                return start >= response["LastStableOffset"]
+                return position >= response["LastStableOffset"]
             expect(all(batch.is_intact for batch in batches), "a batch is damaged")
-            records.extend(
-                record
-                for record in text_batches.visible(batches, response["AbortedTransactions"] or [])
-                if record.offset >= start
-            )
-            start = batches[-1].last + 1
 
-    eventually(fetch, f"a consumer reaches the end of {topic}", 30, interval_s=0.01)
+            # The first batch may begin before the requested offset.
+            visible = text_batches.visible(batches, response["AbortedTransactions"] or [])
+            records.extend(record for record in visible if record.offset >= position)
+            position = batches[-1].last + 1
+
+    eventually(read_to_end, f"a consumer reaches the end of {topic}", timeout_s=30, interval_s=0.01)
     return records
 
 
 def expect_values(cluster, topic, values, start=0):
     # A new leader lists the latest offset only when its high watermark is current.
     offset(cluster, topic, LATEST)
-    expect_eq(
-        [record.value.decode() for record in consume(cluster.leader(topic), topic, start)],
-        values,
-        "values",
-    )
+    records = consume(cluster.leader(topic), topic, start)
+    expect_eq([record.value.decode() for record in records], values, "values")
 
 
 def sample(node, name):
+    """Returns the value of a series on the metrics page of the node, or 0 if it is missing."""
     with urllib.request.urlopen(f"http://127.0.0.1:{node.metrics_port}/metrics") as response:
-        return next(
-            (
-                int(line.removeprefix(name))
-                for line in response.read().decode().splitlines()
-                if line.startswith(f"{name} ")
-            ),
-            0,
-        )
+        page = response.read().decode()
+
+    for line in page.splitlines():
+        if line.startswith(f"{name} "):
+            return int(line.removeprefix(name))
+    return 0
 
 
 def metric(node, name, topic="t"):
@@ -209,8 +223,5 @@ def metric(node, name, topic="t"):
 
 def delete_records(cluster, topic, before):
     topics = [{"Name": topic, "Partitions": [{"Offset": before}]}]
-    succeeded(
-        cluster.leader(topic).call("DeleteRecords", Topics=topics, TimeoutMs=20000)["Topics"][0][
-            "Partitions"
-        ][0]
-    )
+    response = cluster.leader(topic).call("DeleteRecords", Topics=topics, TimeoutMs=20000)
+    succeeded(first_partition(response))

@@ -47,8 +47,9 @@ class AioKafka:
         (answer,) = wait(
             self.admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, topic)])
         )
-        ((_, _, _, _, entries),) = answer.resources
-        return next(entry[1] for entry in entries if entry[0] == key)
+        (resource,) = answer.resources
+        _error_code, _error_message, _type, _name, entries = resource
+        return next(value for name, value, *_ in entries if name == key)
 
     def produce(self, topic, records, codec):
         async def send():
@@ -84,26 +85,21 @@ class AioKafka:
         ]
 
     def member(self, topic, group):
-        return Member(
-            wait(
-                self._start(
-                    AIOKafkaConsumer,
-                    topic,
-                    group_id=group,
-                    auto_offset_reset="earliest",
-                    enable_auto_commit=False,
-                    session_timeout_ms=10_000,
-                    heartbeat_interval_ms=300,
-                )
-            )
-        )
+        settings = {
+            "group_id": group,
+            "auto_offset_reset": "earliest",
+            "enable_auto_commit": False,
+            "session_timeout_ms": 10_000,
+            "heartbeat_interval_ms": 300,
+        }
+        return Member(wait(self._start(AIOKafkaConsumer, topic, **settings)))
 
     def list_groups(self):
         return {group[0] for group in wait(self.admin.list_consumer_groups())}
 
     def describe_group(self, group):
         (answer,) = wait(self.admin.describe_consumer_groups([group]))
-        error, _, state, _, _, members, *_ = answer.groups[0]
+        error, _group_id, state, _protocol_type, _protocol, members, *_ = answer.groups[0]
         if error:
             raise AssertionError(f"error {error}")
         return state, len(members)
@@ -115,11 +111,13 @@ class AioKafka:
 
     def bounds(self, topic, partition):
         at = TopicPartition(topic, partition)
-        return self._ask(lambda consumer: consumer.beginning_offsets([at]))[at], self._ask(
-            lambda consumer: consumer.end_offsets([at])
-        )[at]
+        beginnings = self._ask(lambda consumer: consumer.beginning_offsets([at]))
+        ends = self._ask(lambda consumer: consumer.end_offsets([at]))
+        return beginnings[at], ends[at]
 
     def _ask(self, question):
+        """Returns the result of the coroutine `question(consumer)` for a temporary consumer."""
+
         async def ask():
             consumer = await self._start(AIOKafkaConsumer)
             answer = await question(consumer)

@@ -45,11 +45,9 @@ class Member:
             try:
                 self.consumer.commit(message, asynchronous=False)
                 return
-            except KafkaException as refused:
-                if (
-                    refused.args[0].code() != KafkaError.STALE_MEMBER_EPOCH
-                    or time.monotonic() > deadline
-                ):
+            except KafkaException as error:
+                is_stale = error.args[0].code() == KafkaError.STALE_MEMBER_EPOCH
+                if not is_stale or time.monotonic() > deadline:
                     raise
 
     def owns(self):
@@ -61,7 +59,8 @@ class Member:
 
 class Steps:
     def __init__(self, bootstrap, prefix):
-        self.bootstrap, self.prefix = bootstrap, prefix
+        self.bootstrap = bootstrap
+        self.prefix = prefix
         self.admin = AdminClient({"bootstrap.servers": bootstrap})
 
     def topic(self, suffix, partitions):
@@ -79,85 +78,100 @@ class Steps:
         assert producer.flush(WAIT_S) == 0, "not all records are sent"
 
     def share(self):
-        topic = self.topic("share", 6)
+        """Members join and leave while records arrive, and each record is read once."""
+        topic = self.topic("share", partitions=6)
         a = self.member("share-g", topic)
-        until("the first member has everything", lambda: shared(6, a), a)
-        self.send(topic, 6, 60)
+        poll_until([a], lambda: is_balanced(6, a), "the first member has everything")
+
+        self.send(topic, partitions=6, count=60)
         b = self.member("share-g", topic)
-        until("half of it each", lambda: shared(6, a, b), a, b)
-        self.send(topic, 6, 60)
+        poll_until([a, b], lambda: is_balanced(6, a, b), "half of it each")
+
+        self.send(topic, partitions=6, count=60)
         c = self.member("share-g", topic)
-        until("a third of it each", lambda: shared(6, a, b, c), a, b, c)
-        until("all is read", lambda: count(a, b, c) >= 120, a, b, c)
+        poll_until([a, b, c], lambda: is_balanced(6, a, b, c), "a third of it each")
+        poll_until([a, b, c], lambda: records_read(a, b, c) >= 120, "all is read")
+
         b.close()
-        until("the others take over", lambda: shared(6, a, c), a, c)
-        self.send(topic, 6, 60)
-        until("all is read", lambda: count(a, b, c) >= 180, a, c)
-        only_once(180, a, b, c)
+        poll_until([a, c], lambda: is_balanced(6, a, c), "the others take over")
+        self.send(topic, partitions=6, count=60)
+        poll_until([a, c], lambda: records_read(a, b, c) >= 180, "all is read")
+
+        expect_read_once(180, a, b, c)
         a.close()
         c.close()
 
     def topics_change(self):
-        there, later = self.topic("change-1", 2), f"{self.prefix}-change-2"
-        a, b = (self.member("change-g", f"^{self.prefix}-change-.*") for _ in range(2))
-        until("the topic that is there is shared", lambda: shared(2, a, b), a, b)
-        self.topic("change-2", 2)
-        self.admin.create_partitions([NewPartitions(there, 4)])[there].result(WAIT_S)
-        until("what is new is shared", lambda: shared(6, a, b), a, b)
-        self.send(later, 2, 40)
-        until("all is read", lambda: count(a, b) >= 40, a, b)
-        only_once(40, a, b)
+        """A subscription by pattern picks up a new topic and new partitions."""
+        first_topic = self.topic("change-1", partitions=2)
+        pattern = f"^{self.prefix}-change-.*"
+        a = self.member("change-g", pattern)
+        b = self.member("change-g", pattern)
+        poll_until([a, b], lambda: is_balanced(2, a, b), "the topic that is there is shared")
+
+        second_topic = self.topic("change-2", partitions=2)
+        self.admin.create_partitions([NewPartitions(first_topic, 4)])[first_topic].result(WAIT_S)
+        poll_until([a, b], lambda: is_balanced(6, a, b), "what is new is shared")
+
+        self.send(second_topic, partitions=2, count=40)
+        poll_until([a, b], lambda: records_read(a, b) >= 40, "all is read")
+        expect_read_once(40, a, b)
         a.close()
         b.close()
 
     def static(self):
-        topic = self.topic("static", 4)
-        a, b = (self.member("static-g", topic, group_instance_id=name) for name in "ab")
-        until("2 partitions each", lambda: shared(4, a, b), a, b)
-        owned, others = b.owns(), a.owns()
+        """A static member that restarts gets its partitions back."""
+        topic = self.topic("static", partitions=4)
+        a = self.member("static-g", topic, group_instance_id="a")
+        b = self.member("static-g", topic, group_instance_id="b")
+        poll_until([a, b], lambda: is_balanced(4, a, b), "2 partitions each")
+        owned_by_b = b.owns()
+        owned_by_a = a.owns()
+
         b.close()
-        self.send(topic, 4, 40)
-        again = self.member("static-g", topic, group_instance_id="b")
-        until(
+        self.send(topic, partitions=4, count=40)
+        new_b = self.member("static-g", topic, group_instance_id="b")
+        poll_until(
+            [a, new_b],
+            lambda: new_b.owns() == owned_by_b and a.owns() == owned_by_a,
             "the member is back with its partitions",
-            lambda: again.owns() == owned and a.owns() == others,
-            a,
-            again,
         )
-        until("all is read", lambda: count(a, again) >= 40, a, again)
-        only_once(40, a, again)
+
+        poll_until([a, new_b], lambda: records_read(a, new_b) >= 40, "all is read")
+        expect_read_once(40, a, new_b)
         a.close()
-        again.close()
+        new_b.close()
 
     def resume(self):
-        topic = self.topic("resume", 2)
-        self.send(topic, 2, 40)
+        """A new member continues at the offsets that the previous one has committed."""
+        topic = self.topic("resume", partitions=2)
+        self.send(topic, partitions=2, count=40)
         a = self.member("resume-g", topic)
-        until("all is read", lambda: count(a) >= 40, a)
+        poll_until([a], lambda: records_read(a) >= 40, "all is read")
         a.close()
-        self.send(topic, 2, 20)
+
+        self.send(topic, partitions=2, count=20)
         b = self.member("resume-g", topic)
-        until("what is new is read", lambda: count(a, b) >= 60, b)
-        only_once(60, a, b)
+        poll_until([b], lambda: records_read(a, b) >= 60, "what is new is read")
+        expect_read_once(60, a, b)
         b.close()
 
 
-def shared(partitions, *members):
+def is_balanced(partitions, *members):
     """Returns whether every partition has exactly one owner, and the numbers of partitions per
     member differ by at most one.
     """
     counts = [len(member.owns()) for member in members]
-    return (
-        sum(counts) == len(set().union(*(member.owns() for member in members))) == partitions
-        and max(counts) - min(counts) <= 1
-    )
+    assigned = set().union(*(member.owns() for member in members))
+    has_one_owner_each = len(assigned) == partitions and sum(counts) == partitions
+    return has_one_owner_each and max(counts) - min(counts) <= 1
 
 
-def count(*members):
+def records_read(*members):
     return sum(len(member.read) for member in members)
 
 
-def only_once(want, *members):
+def expect_read_once(want, *members):
     times = Counter(record for member in members for record in member.read)
     twice = [record for record, n in times.items() if n > 1]
     assert not twice and len(times) == want, (
@@ -165,7 +179,7 @@ def only_once(want, *members):
     )
 
 
-def until(what, condition, *members):
+def poll_until(members, condition, what):
     deadline = time.monotonic() + WAIT_S
     while not condition():
         assert time.monotonic() < deadline, (

@@ -20,7 +20,10 @@ CONSUMER = {"group.protocol": "consumer"}
 
 class Group:
     def __init__(self, bootstrap, topic, group, strategy):
-        self.bootstrap, self.topic, self.group, self.strategy = bootstrap, topic, group, strategy
+        self.bootstrap = bootstrap
+        self.topic = topic
+        self.group = group
+        self.strategy = strategy
         self.members = []
 
     def join(self, protocol):
@@ -43,25 +46,28 @@ class Group:
         self.members.remove(consumer)
         consumer.close()
 
-    def share(self, what):
-        """Polls until all members have the same number of partitions and every partition has one
-        owner. A partition must never have two.
-        """
+    def wait_for_balance(self, what):
+        """Polls all members until the assignment is balanced. `what` names the step in errors."""
         deadline = time.monotonic() + WAIT_S
         while True:
             for consumer in self.members:
                 message = consumer.poll(0.1)
                 if message is not None and message.error():
                     raise AssertionError(f"{what}: {message.error()}")
+
             owned = [{p.partition for p in consumer.assignment()} for consumer in self.members]
-            together = sum(map(len, owned))
-            if (
-                len(set().union(*owned)) == together == PARTITIONS
-                and len({len(one) for one in owned}) == 1
-            ):
+            if is_balanced(owned):
                 return
             if time.monotonic() > deadline:
                 raise AssertionError(f"{what}: {owned}")
+
+
+def is_balanced(assignments):
+    """Returns whether every partition has one owner, and all members have equally many."""
+    sizes = [len(assignment) for assignment in assignments]
+    assigned = set().union(*assignments)
+    has_one_owner_each = len(assigned) == PARTITIONS and sum(sizes) == PARTITIONS
+    return has_one_owner_each and min(sizes) == max(sizes)
 
 
 def there_and_back(bootstrap, prefix, strategy):
@@ -69,23 +75,29 @@ def there_and_back(bootstrap, prefix, strategy):
     admin = AdminClient({"bootstrap.servers": bootstrap})
     admin.create_topics([NewTopic(topic, PARTITIONS, 1)])[topic].result(WAIT_S)
     group = Group(bootstrap, topic, f"{topic}-group", strategy)
-    old = group.join(CLASSIC)
-    group.share("a classic group")
-    new = group.join(CONSUMER)
-    group.share("a consumer joined it")
-    group.leave(new)
-    group.share("the consumer left")
-    new = group.join(CONSUMER)
-    group.share("a consumer joined again")
-    group.leave(old)
-    group.share("the classic member left")
-    old = group.join(CLASSIC)
-    group.share("a classic member joined a consumer group")
-    group.leave(old)
-    group.leave(new)
-    old = group.join(CLASSIC)
-    group.share("a classic member joined the empty group")
-    group.leave(old)
+
+    # Upgrade the group, and downgrade it again.
+    classic = group.join(CLASSIC)
+    group.wait_for_balance("a classic group")
+    consumer = group.join(CONSUMER)
+    group.wait_for_balance("a consumer joined it")
+    group.leave(consumer)
+    group.wait_for_balance("the consumer left")
+
+    # Replace the classic member.
+    consumer = group.join(CONSUMER)
+    group.wait_for_balance("a consumer joined again")
+    group.leave(classic)
+    group.wait_for_balance("the classic member left")
+
+    # Return to the classic protocol, first beside the consumer and then in the empty group.
+    classic = group.join(CLASSIC)
+    group.wait_for_balance("a classic member joined a consumer group")
+    group.leave(classic)
+    group.leave(consumer)
+    classic = group.join(CLASSIC)
+    group.wait_for_balance("a classic member joined the empty group")
+    group.leave(classic)
 
 
 def main():

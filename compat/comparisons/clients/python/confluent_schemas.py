@@ -1,8 +1,8 @@
 """Writes records with the serializers of confluent-kafka, and prints for each one the partition,
 the key and the value that a consumer must print.
 
-BOOTSTRAP TOPIC REGISTRY. Protobuf itself converts its messages to JSON. If the registry has GUIDs,
-some records have the id of the schema in a header.
+Arguments: BOOTSTRAP TOPIC REGISTRY. Partition 0 gets Avro, partition 1 Protobuf, and partition 2
+JSON Schema. If the registry has GUIDs, some records have the id of the schema in a header.
 """
 
 import importlib
@@ -13,6 +13,7 @@ import uuid
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from pathlib import Path
+from typing import NamedTuple
 
 from confluent_kafka import Producer
 from confluent_kafka.schema_registry import (
@@ -29,8 +30,9 @@ from google.protobuf import json_format
 from grpc_tools import protoc
 
 SCHEMAS = Path(__file__).parent / "schemas"
-# Where serializers write the id of the schema.
-PLACES = [{}, {"schema.id.serializer": header_schema_id_serializer}]
+# The settings of a serializer that determine where it writes the id of the schema.
+ID_IN_PREFIX = {}
+ID_IN_HEADER = {"schema.id.serializer": header_schema_id_serializer}
 WHEN = datetime(2026, 12, 1, 10, 30, 0, 123000, timezone.utc)
 
 CUSTOMER = {
@@ -101,12 +103,13 @@ BASKET = {
 }
 
 
-def avro_records(client):
-    if (
-        client.register_schema_full_response("customer", Schema(json.dumps(CUSTOMER), "AVRO")).guid
-        is None
-    ):
-        PLACES.pop()
+class Example(NamedTuple):
+    serializer: object
+    value: object
+    printed: object  # the JSON value that a consumer must print
+
+
+def avro_examples(client, id_settings):
     schema = Schema(json.dumps(ORDER), "AVRO", [SchemaReference("shop.Customer", "customer", 1)])
     order = {
         "id": 2**53 + 1,
@@ -125,15 +128,16 @@ def avro_records(client):
         "ratio": 0.1,
         "urgent": True,
     }
-    printed = order | {
-        "price": Decimal("-12345678901234567890.10"),
+    printed_order = order | {
         "created": "2026-12-01T10:30:00.123Z",
         "paid": "2026-12-01T10:30:00.123007Z",
         "due": "1969-12-31",
         "uuid": "00000000-0000-0000-0000-000000000007",
         "signature": "AP8=",
     }
-    other = order | {
+
+    # These values are printed as they are.
+    edge_cases = {
         "customer": {"name": "", "friend": None},
         "paid": None,
         "previous": None,
@@ -142,35 +146,30 @@ def avro_records(client):
         "price": Decimal(0),
         "tax": Decimal("-1.000"),
     }
-    other_printed = printed | {
-        key: other[key]
-        for key in ("customer", "paid", "previous", "lines", "stock", "price", "tax")
-    }
-    for conf in PLACES:
-        serializer = AvroSerializer(client, schema, conf=conf)
-        yield from ((serializer, order, printed), (serializer, other, other_printed))
-    yield AvroSerializer(client, '"string"'), "text", "text"
-    yield AvroSerializer(client, '["null", "long"]'), 5, 5
+
+    for settings in id_settings:
+        serializer = AvroSerializer(client, schema, conf=settings)
+        yield Example(serializer, order, printed_order)
+        yield Example(serializer, order | edge_cases, printed_order | edge_cases)
+    yield Example(AvroSerializer(client, '"string"'), "text", "text")
+    yield Example(AvroSerializer(client, '["null", "long"]'), 5, 5)
 
 
-def protobuf_records(client):
+def compile_protobuf_schemas():
+    """Returns the generated module of order.proto."""
+    well_known_types = Path(protoc.__file__).parent / "_proto"
     with tempfile.TemporaryDirectory() as out:
-        include = Path(protoc.__file__).parent / "_proto"
-        assert (
-            protoc.main(
-                [
-                    "",
-                    f"-I{SCHEMAS}",
-                    f"-I{include}",
-                    f"--python_out={out}",
-                    "customer.proto",
-                    "order.proto",
-                ]
-            )
-            == 0
-        )
+        options = [f"-I{SCHEMAS}", f"-I{well_known_types}", f"--python_out={out}"]
+        # The first argument is the name of the program.
+        exit_code = protoc.main(["", *options, "customer.proto", "order.proto"])
+        assert exit_code == 0
+
         sys.path.insert(0, out)
-        shop = importlib.import_module("order_pb2")
+        return importlib.import_module("order_pb2")
+
+
+def protobuf_examples(client, id_settings):
+    shop = compile_protobuf_schemas()
     order = shop.Order(
         id=-5,
         customer={"name": "Åsa", "address": {"city": "Lund", "floor": -2}},
@@ -191,20 +190,25 @@ def protobuf_records(client):
     order.note.value = ""
     order.payment.Pack(shop.Payment(amount=1.5))
     line = shop.Order.Line(item_name="tea", count=2**32 - 1)
-    for conf in PLACES:
+
+    for settings in id_settings:
+        conf = {"use.deprecated.format": False} | settings
         for message in (order, shop.Order(), line, shop.Payment(amount=float("inf"))):
-            yield (
-                ProtobufSerializer(type(message), client, {"use.deprecated.format": False} | conf),
-                message,
-                json_format.MessageToDict(message),
-            )
+            serializer = ProtobufSerializer(type(message), client, conf)
+            # The Protobuf library defines the JSON form of a message.
+            yield Example(serializer, message, json_format.MessageToDict(message))
 
 
-def json_records(client):
+def json_examples(client):
     client.register_schema("item", Schema(json.dumps(ITEM), "JSON"))
     schema = Schema(json.dumps(BASKET), "JSON", [SchemaReference("item.json", "item", 1)])
     basket = {"items": [{"name": 'green tea, "loose"'}], "total": 1.5}
-    yield JSONSerializer(schema, client), basket, basket
+    yield Example(JSONSerializer(schema, client), basket, basket)
+
+
+def print_expected(partition, key, value):
+    # JSON has no exact decimals, so they are printed as tagged strings.
+    print(json.dumps([partition, key, value], default=lambda decimal: {"decimal": str(decimal)}))
 
 
 def main(bootstrap, topic, registry):
@@ -213,24 +217,35 @@ def main(bootstrap, topic, registry):
     key_serializer = AvroSerializer(
         client, '{"type": "record", "name": "Key", "fields": [{"name": "id", "type": "int"}]}'
     )
-    # Each format has its own subject.
-    for partition, records in enumerate((avro_records, protobuf_records, json_records)):
-        for number, (serializer, value, printed) in enumerate(records(client)):
+
+    # ORDER refers to this schema. The response also shows whether the registry has GUIDs.
+    customer = client.register_schema_full_response(
+        "customer", Schema(json.dumps(CUSTOMER), "AVRO")
+    )
+    id_settings = [ID_IN_PREFIX] if customer.guid is None else [ID_IN_PREFIX, ID_IN_HEADER]
+
+    examples_by_partition = [
+        avro_examples(client, id_settings),
+        protobuf_examples(client, id_settings),
+        json_examples(client),
+    ]
+    for partition, examples in enumerate(examples_by_partition):
+        for number, example in enumerate(examples):
+            # The serializer derives the subject from this name, so each example has its own. It
+            # may also add a header.
             headers = []
-            data = serializer(
-                value,
-                SerializationContext(f"{topic}-{partition}-{number}", MessageField.VALUE, headers),
+            context = SerializationContext(
+                f"{topic}-{partition}-{number}", MessageField.VALUE, headers
             )
+            value = example.serializer(example.value, context)
             key = key_serializer({"id": number}, SerializationContext(topic, MessageField.KEY))
-            producer.produce(topic, data, key, partition, headers=headers)
-            print(
-                json.dumps(
-                    [partition, {"id": number}, printed],
-                    default=lambda number: {"decimal": str(number)},
-                )
-            )
+
+            producer.produce(topic, value, key, partition, headers=headers)
+            print_expected(partition, {"id": number}, example.printed)
+
+    # A tombstone whose key has no schema.
     producer.produce(topic, None, "plain key", 2)
-    print(json.dumps([2, "plain key", None]))
+    print_expected(2, "plain key", None)
     assert producer.flush(60) == 0
 
 

@@ -1,5 +1,8 @@
-"""confluent-kafka (librdkafka) with transactions. Arguments: BOOTSTRAP PREFIX, or BOOTSTRAP open
-TOPIC ID to start a transaction and leave it open.
+"""confluent-kafka (librdkafka) with transactions.
+
+Arguments:
+    BOOTSTRAP PREFIX         runs the steps, with this prefix in all names
+    BOOTSTRAP open TOPIC ID  starts a transaction with this transactional id and leaves it open
 """
 
 import os
@@ -11,35 +14,93 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, NewTopic
 
 WAIT_S = 90
+COPIED_RECORDS = 50
 
 
-def producer(bootstrap, transactional_id, **more):
-    made = Producer(
-        {
-            "bootstrap.servers": bootstrap,
-            "transactional.id": transactional_id,
-            "linger.ms": 0,
-            **more,
-        }
+def transactional_producer(bootstrap, transactional_id):
+    producer = Producer(
+        {"bootstrap.servers": bootstrap, "transactional.id": transactional_id, "linger.ms": 0}
     )
-    made.init_transactions(WAIT_S)
-    return made
+    producer.init_transactions(WAIT_S)
+    return producer
 
 
 class Steps:
     def __init__(self, bootstrap, prefix):
-        self.bootstrap, self.prefix = bootstrap, prefix
+        self.bootstrap = bootstrap
+        self.prefix = prefix
         self.admin = AdminClient({"bootstrap.servers": bootstrap})
 
-    def topic(self, suffix, partitions=1):
+    def commit(self):
+        """Commits and aborts transactions in turn. Consumers see only the committed ones."""
+        topic = self._create_topic("commit", partitions=3)
+        producer = self._producer("commit")
+
+        for number in range(20):
+            producer.begin_transaction()
+            for partition in range(3):
+                producer.produce(topic, str(number), partition=partition)
+            if number % 2 == 0:
+                producer.commit_transaction(WAIT_S)
+            else:
+                producer.abort_transaction(WAIT_S)
+
+        even_numbers = [str(number) for number in range(0, 20, 2)]
+        eventually(
+            lambda: self._committed_values(topic, partitions=3) == [even_numbers] * 3,
+            "what is committed is read, and nothing else",
+        )
+
+    def fenced(self):
+        """A second producer with the same id fences the first one and aborts its transaction."""
+        topic = self._create_topic("fenced")
+        first = self._producer("fenced")
+        first.begin_transaction()
+        first.produce(topic, "lost")
+        first.flush(WAIT_S)
+
+        second = self._producer("fenced")
+        try:
+            first.commit_transaction(WAIT_S)
+        except KafkaException as error:
+            assert error.args[0].code() == KafkaError._FENCED, error
+        else:
+            raise AssertionError("the producer that was taken over commits")
+
+        second.begin_transaction()
+        second.produce(topic, "kept")
+        second.commit_transaction(WAIT_S)
+        eventually(lambda: self._committed_values(topic) == [["kept"]], "only the second is read")
+
+    def offsets(self):
+        """Records that are copied in transactions arrive once, and their offsets are committed."""
+        source = self._create_topic("source")
+        sink = self._create_topic("sink")
+        values = [str(number) for number in range(COPIED_RECORDS)]
+
+        source_producer = Producer({"bootstrap.servers": self.bootstrap})
+        for value in values:
+            source_producer.produce(source, value)
+        source_producer.flush(WAIT_S)
+
+        producer = self._producer("mover")
+        consumer = self._consumer("mover")
+        copy_with_aborts(consumer, source, producer, sink)
+        consumer.close()
+
+        eventually(lambda: self._committed_values(sink) == [values], "every value is moved once")
+        (committed,) = self._consumer("mover").committed([TopicPartition(source, 0)], WAIT_S)
+        assert committed.offset == COPIED_RECORDS, f"the group stands at {committed.offset}"
+
+    def _create_topic(self, suffix, partitions=1):
         name = f"{self.prefix}-{suffix}"
         self.admin.create_topics([NewTopic(name, partitions, 1)])[name].result(WAIT_S)
         return name
 
-    def producer(self, suffix):
-        return producer(self.bootstrap, f"{self.prefix}-{suffix}")
+    def _producer(self, suffix):
+        return transactional_producer(self.bootstrap, f"{self.prefix}-{suffix}")
 
-    def consumer(self, group, **more):
+    def _consumer(self, group):
         return Consumer(
             {
                 "bootstrap.servers": self.bootstrap,
@@ -48,94 +109,62 @@ class Steps:
                 "enable.auto.commit": False,
                 "isolation.level": "read_committed",
                 "enable.partition.eof": True,
-                **more,
             }
         )
 
-    def committed(self, topic, partitions=1):
+    def _committed_values(self, topic, partitions=1):
         """Returns the committed values of each partition, in order."""
-        consumer, values, at_end = self.consumer("reader"), [[] for _ in range(partitions)], set()
+        consumer = self._consumer("reader")
         consumer.assign([TopicPartition(topic, index, 0) for index in range(partitions)])
+
+        values = [[] for _ in range(partitions)]
+        finished_partitions = set()
         deadline = time.monotonic() + WAIT_S
-        while len(at_end) < partitions:
+        while len(finished_partitions) < partitions:
             assert time.monotonic() < deadline, f"no end of {topic}, read {values}"
             message = consumer.poll(0.2)
             if message is None:
                 continue
-            if message.error() and message.error().code() == KafkaError._PARTITION_EOF:
-                at_end.add(message.partition())
+
+            error = message.error()
+            if error and error.code() == KafkaError._PARTITION_EOF:
+                finished_partitions.add(message.partition())
             else:
-                assert not message.error(), message.error()
+                assert not error, error
                 values[message.partition()].append(message.value().decode())
+
         consumer.close()
         return values
 
-    def commit(self):
-        topic, sender = self.topic("commit", 3), self.producer("commit")
-        for n in range(20):
-            sender.begin_transaction()
-            for index in range(3):
-                sender.produce(topic, f"{n}", partition=index)
-            (sender.commit_transaction if n % 2 == 0 else sender.abort_transaction)(WAIT_S)
-        want = [str(n) for n in range(0, 20, 2)]
-        eventually(
-            lambda: self.committed(topic, 3) == [want] * 3,
-            "what is committed is read, and nothing else",
-        )
 
-    def fenced(self):
-        topic, first = self.topic("fenced"), self.producer("fenced")
-        first.begin_transaction()
-        first.produce(topic, "lost")
-        first.flush(WAIT_S)
-        second = self.producer("fenced")
-        try:
-            first.commit_transaction(WAIT_S)
-        except KafkaException as refused:
-            assert refused.args[0].code() == KafkaError._FENCED, refused
+def copy_with_aborts(consumer, source, producer, sink):
+    """Copies COPIED_RECORDS records, and commits their offsets in the same transactions. Every
+    other transaction is aborted and repeated.
+    """
+    consumer.subscribe([source])
+    copied = 0
+    aborts_next = True
+    deadline = time.monotonic() + WAIT_S
+
+    while copied < COPIED_RECORDS:
+        assert time.monotonic() < deadline, f"{copied} of {COPIED_RECORDS} moved"
+        messages = [message for message in consumer.consume(10, 0.5) if not message.error()]
+        if not messages:
+            continue
+
+        producer.begin_transaction()
+        for message in messages:
+            producer.produce(sink, message.value())
+        position = consumer.position(consumer.assignment())
+        producer.send_offsets_to_transaction(position, consumer.consumer_group_metadata(), WAIT_S)
+
+        if aborts_next:
+            producer.abort_transaction(WAIT_S)
+            consumer.seek(TopicPartition(source, 0, messages[0].offset()))
         else:
-            raise AssertionError("the producer that was taken over commits")
-        second.begin_transaction()
-        second.produce(topic, "kept")
-        second.commit_transaction(WAIT_S)
-        eventually(lambda: self.committed(topic) == [["kept"]], "only the second is read")
-
-    def offsets(self):
-        """Copies records between topics and commits the offsets in the same transactions. Some
-        transactions are aborted and repeated.
-        """
-        source, sink, group = self.topic("source"), self.topic("sink"), "mover"
-        sender = Producer({"bootstrap.servers": self.bootstrap})
-        for n in range(50):
-            sender.produce(source, str(n))
-        sender.flush(WAIT_S)
-        mover, reader = self.producer("mover"), self.consumer(group)
-        reader.subscribe([source])
-        moved, tries, deadline = 0, 0, time.monotonic() + WAIT_S
-        while moved < 50:
-            assert time.monotonic() < deadline, f"{moved} of 50 moved"
-            messages = [message for message in reader.consume(10, 0.5) if not message.error()]
-            if not messages:
-                continue
-            mover.begin_transaction()
-            for message in messages:
-                mover.produce(sink, message.value())
-            position = reader.position(reader.assignment())
-            mover.send_offsets_to_transaction(position, reader.consumer_group_metadata(), WAIT_S)
-            tries += 1
-            if tries % 2 == 1:
-                mover.abort_transaction(WAIT_S)
-                reader.seek(TopicPartition(source, 0, messages[0].offset()))
-            else:
-                mover.commit_transaction(WAIT_S)
-                moved += len(messages)
-        reader.close()
-        eventually(
-            lambda: self.committed(sink) == [[str(n) for n in range(50)]],
-            "every value is moved once",
-        )
-        stands = self.consumer(group).committed([TopicPartition(source, 0)], WAIT_S)[0].offset
-        assert stands == 50, f"the group stands at {stands}"
+            producer.commit_transaction(WAIT_S)
+            copied += len(messages)
+        aborts_next = not aborts_next
 
 
 def eventually(condition, what):
@@ -145,10 +174,12 @@ def eventually(condition, what):
 
 
 def leave_open(bootstrap, topic, transactional_id):
-    sender = producer(bootstrap, transactional_id)
-    sender.begin_transaction()
-    sender.produce(topic, "open")
-    assert sender.flush(WAIT_S) == 0
+    producer = transactional_producer(bootstrap, transactional_id)
+    producer.begin_transaction()
+    producer.produce(topic, "open")
+    assert producer.flush(WAIT_S) == 0
+
+    # Exit like a crashed client, without any cleanup.
     sys.stdout.flush()
     os._exit(0)
 
@@ -157,11 +188,12 @@ def main():
     if sys.argv[2] == "open":
         leave_open(sys.argv[1], *sys.argv[3:5])
     client = Steps(*sys.argv[1:3])
-    sys.exit(
-        steps.run(
-            [("commit", client.commit), ("fenced", client.fenced), ("offsets", client.offsets)]
-        )
-    )
+    named_steps = [
+        ("commit", client.commit),
+        ("fenced", client.fenced),
+        ("offsets", client.offsets),
+    ]
+    sys.exit(steps.run(named_steps))
 
 
 if __name__ == "__main__":

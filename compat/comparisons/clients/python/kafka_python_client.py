@@ -55,7 +55,9 @@ class KafkaPython:
         at = TopicPartition(topic, partition)
         consumer.assign([at])
         consumer.seek(at, 0)
-        end, got = consumer.end_offsets([at])[at], []
+        end = consumer.end_offsets([at])[at]
+
+        got = []
         while consumer.position(at) < end:
             for message in consumer.poll(WAIT_S * 1000).get(at) or []:
                 record = Record(
@@ -105,25 +107,35 @@ SILENT_S = 20
 
 class Member:
     def __init__(self, conf, topic, group):
-        self.begin = lambda: KafkaConsumer(
-            topic,
-            **conf,
-            group_id=group,
+        self.conf = conf
+        self.topic = topic
+        self.group = group
+        self.consumer = self._new_consumer()
+        self.started_at = time.time()
+        # A member is restarted at most once, and only before its first records.
+        self.may_restart = True
+
+    def _new_consumer(self):
+        return KafkaConsumer(
+            self.topic,
+            **self.conf,
+            group_id=self.group,
             auto_offset_reset="earliest",
             enable_auto_commit=False,
             session_timeout_ms=10_000,
             heartbeat_interval_ms=300,
         )
-        self.consumer = self.begin()
-        self.silent_since = time.time()
 
     def poll(self, count):
-        polled = self.consumer.poll(200 if self.assignment() else JOIN_POLL_MS, max_records=count)
+        timeout_ms = 200 if self.assignment() else JOIN_POLL_MS
+        polled = self.consumer.poll(timeout_ms, max_records=count)
+
         if polled:
-            self.silent_since = None
-        elif self.silent_since and time.time() - self.silent_since > SILENT_S:
+            self.may_restart = False
+        elif self.may_restart and time.time() - self.started_at > SILENT_S:
             self.close()
-            self.consumer, self.silent_since = self.begin(), None
+            self.consumer = self._new_consumer()
+            self.may_restart = False
         return [message.value for messages in polled.values() for message in messages]
 
     def assignment(self):

@@ -1,20 +1,24 @@
 """The scenario that every Python client runs.
 
-`confluent_client.py` and `kafka_python_client.py` each hand an adapter (the methods `run` calls) to
-`run`, which walks through the steps of ../README.md and prints `ok STEP` or `FAIL STEP reason` for
-each. The programs in other languages tell the same story in their own words, so the steps and the
-records are described in ../README.md.
+Each `*_client.py` passes an adapter for its library to `run`, which runs the steps and prints
+`ok STEP` or `FAIL STEP reason` for each. The programs in other languages have the same steps and
+records, which ../README.md describes. Some steps depend on the topics and groups of earlier ones.
 """
 
 import os
 import sys
 import time
 from collections import namedtuple
+from functools import partial
 
 from steps import run as run_steps
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
+# The size of a filled topic.
 RECORD_COUNT = 200
+PARTITIONS = 2
+READ_BEFORE_RESTART = 120
+WRITTEN_AFTER_RESTART = 100
 WAIT_S = 90
 
 Record = namedtuple("Record", "partition key value headers timestamp_ms")
@@ -33,6 +37,11 @@ def records(count, partitions, base_ms, first=0):
             headers=[("n", b"%d" % i), ("bytes", bytes([0, 255, i & 255]))],
             timestamp_ms=base_ms + i,
         )
+
+
+def record_number(value):
+    """Returns the number of the record with this value."""
+    return int(value.split()[0].removeprefix(b"value-"))
 
 
 def run(adapter, argv):
@@ -56,12 +65,20 @@ class Scenario:
         self.client = client
         self.prefix = prefix
         self.base_ms = int(time.time() * 1000) - 3_600_000
+        # The values that the step `group` has read and committed, for the step `resume`.
+        self.committed_values = None
 
     def steps(self):
-        codecs = [(f"codec-{c}", lambda c=c: self.codec(c)) for c in CODECS]
-        names = ["create", "group", "resume", "rebalance", "groups", "timestamps", "delete"]
-        rest = [(n, getattr(self, n)) for n in names]
-        return rest[:1] + codecs + rest[1:]
+        return [
+            ("create", self.create),
+            *((f"codec-{codec}", partial(self.codec, codec)) for codec in CODECS),
+            ("group", self.group),
+            ("resume", self.resume),
+            ("rebalance", self.rebalance),
+            ("groups", self.groups),
+            ("timestamps", self.timestamps),
+            ("delete", self.delete),
+        ]
 
     def create(self):
         topic = f"{self.prefix}-create"
@@ -70,53 +87,62 @@ class Scenario:
         equal(self.client.topic_config(topic, "retention.ms"), "86400000", "retention.ms")
 
     def codec(self, codec):
-        """Every record comes back whole, and the acknowledged offsets are dense in each
-        partition.
-        """
-        topic = f"{self.prefix}-{codec}"
-        self._filled(topic, 2, codec)
+        self._fill_and_verify(f"{self.prefix}-{codec}", codec)
 
     def group(self):
         topic = f"{self.prefix}-group"
-        self._filled(topic, 2, "none")
-        self.first = self._consume_and_commit(topic, f"{self.prefix}-g", 80)
+        self._fill_and_verify(topic)
+        self.committed_values = self._consume_and_commit(topic, f"{self.prefix}-g", 80)
 
     def resume(self):
         """A second consumer of the group continues exactly at the committed offsets."""
         topic = f"{self.prefix}-group"
-        rest = self._consume_and_commit(
-            topic, f"{self.prefix}-g", RECORD_COUNT - len(self.first), to_end=True
-        )
-        want = sorted(r.value for r in records(RECORD_COUNT, 2, self.base_ms))
-        equal(sorted(self.first + rest), want, "values before and after the commit")
+        remaining = RECORD_COUNT - len(self.committed_values)
+        rest = self._consume_and_commit(topic, f"{self.prefix}-g", remaining, to_end=True)
+
+        want = sorted(record.value for record in records(RECORD_COUNT, PARTITIONS, self.base_ms))
+        equal(sorted(self.committed_values + rest), want, "values before and after the commit")
 
     def rebalance(self):
-        topic, group = f"{self.prefix}-rebalance", f"{self.prefix}-rg"
+        """A second member takes half of the partitions, and the first one takes them back."""
+        topic = f"{self.prefix}-rebalance"
+        group = f"{self.prefix}-rg"
+        all_partitions = {0, 1, 2, 3}
         self._create(topic, 4)
-        a = self.client.member(topic, group)
-        pump_until([a], lambda: len(a.assignment()) == 4, "one member owns all 4 partitions")
-        b = self.client.member(topic, group)
-        pump_until(
-            [a, b],
-            lambda: len(a.assignment()) == 2 and len(b.assignment()) == 2,
+
+        first = self.client.member(topic, group)
+        poll_until(
+            [first], lambda: len(first.assignment()) == 4, "one member owns all 4 partitions"
+        )
+
+        second = self.client.member(topic, group)
+        poll_until(
+            [first, second],
+            lambda: len(first.assignment()) == 2 and len(second.assignment()) == 2,
             "2 partitions each",
         )
-        equal(a.assignment() | b.assignment(), {0, 1, 2, 3}, "partitions of both members")
+        equal(
+            first.assignment() | second.assignment(), all_partitions, "partitions of both members"
+        )
         state, members = self.client.describe_group(group)
         equal((state.lower(), members), ("stable", 2), "described group")
-        b.close()
-        pump_until([a], lambda: a.assignment() == {0, 1, 2, 3}, "the one that stays takes over")
-        self.client.produce(topic, list(records(40, 4, self.base_ms)), "none")
-        got = []
-        pump_until([a], lambda: len(got) >= 40, "40 records after the take-over", got)
-        equal(
-            sorted(got),
-            sorted(r.value for r in records(40, 4, self.base_ms)),
-            "records after the take-over",
+
+        second.close()
+        poll_until(
+            [first], lambda: first.assignment() == all_partitions, "the one that stays takes over"
         )
-        a.close()
+
+        sent = list(records(40, 4, self.base_ms))
+        self.client.produce(topic, sent, "none")
+        got = []
+        poll_until(
+            [first], lambda: len(got) >= 40, "40 records after the take-over", on_values=got.extend
+        )
+        equal(sorted(got), sorted(record.value for record in sent), "records after the take-over")
+        first.close()
 
     def groups(self):
+        """The group of the step `rebalance` remains listed without members."""
         group = f"{self.prefix}-rg"
         if group not in self.client.list_groups():
             raise AssertionError(f"{group} is not listed")
@@ -125,21 +151,22 @@ class Scenario:
 
     def timestamps(self):
         topic = f"{self.prefix}-times"
-        self._filled(topic, 2, "none")
+        self._fill_and_verify(topic)
+
+        def expect_offset(partition, after_ms, want):
+            offset = self.client.offset_at(topic, partition, self.base_ms + after_ms)
+            equal(offset, want, f"offset at +{after_ms} ms")
+
         # Partition 0 contains the records 0, 2, 4, ...: the first one at or after +41 ms is record
         # 42, at offset 21.
-        for partition, time_ms, want in [(0, 41, 21), (1, 41, 20), (0, 0, 0), (1, 199, 99)]:
-            equal(
-                self.client.offset_at(topic, partition, self.base_ms + time_ms),
-                want,
-                f"offset at +{time_ms} ms",
-            )
-        equal(
-            self.client.offset_at(topic, 0, self.base_ms + 10_000),
-            None,
-            "offset after the last record",
-        )
-        equal(self.client.bounds(topic, 0), (0, 100), "beginning and end")
+        expect_offset(partition=0, after_ms=41, want=21)
+        expect_offset(partition=1, after_ms=41, want=20)
+        expect_offset(partition=0, after_ms=0, want=0)
+        expect_offset(partition=1, after_ms=199, want=99)
+
+        past_end = self.client.offset_at(topic, 0, self.base_ms + 10_000)
+        equal(past_end, None, "offset after the last record")
+        equal(self.client.bounds(topic, 0), (0, RECORD_COUNT // PARTITIONS), "beginning and end")
 
     def delete(self):
         topic = f"{self.prefix}-create"
@@ -148,24 +175,28 @@ class Scenario:
 
     def before(self):
         """The part of the scenario before the broker restarts; `after` is the second part."""
-        self._filled(f"{self.prefix}-restart", 2, "none")
-        self._consume_and_commit(f"{self.prefix}-restart", f"{self.prefix}-restart-g", 120)
+        topic = f"{self.prefix}-restart"
+        self._fill_and_verify(topic)
+        self._consume_and_commit(topic, f"{topic}-g", READ_BEFORE_RESTART)
 
     def after(self):
+        """The group continues at its committed offsets, and reads the old and the new records."""
         topic = f"{self.prefix}-restart"
-        self.client.produce(topic, list(records(100, 2, self.base_ms, first=RECORD_COUNT)), "none")
-        state, members = self.client.describe_group(f"{self.prefix}-restart-g")
+        group = f"{topic}-g"
+        new_records = records(WRITTEN_AFTER_RESTART, PARTITIONS, self.base_ms, first=RECORD_COUNT)
+        self.client.produce(topic, list(new_records), "none")
+
+        state, members = self.client.describe_group(group)
         equal((state.lower(), members), ("empty", 0), "group after the restart")
-        got = self._consume_and_commit(
-            topic, f"{self.prefix}-restart-g", RECORD_COUNT + 100 - 120, to_end=True
-        )
-        numbers = sorted(int(v.split()[0].split(b"-")[1]) for v in got)
-        equal(len(set(numbers)), 180, "distinct records after the restart")
-        equal(
-            [n for n in numbers if n >= RECORD_COUNT],
-            list(range(200, 300)),
-            "records produced after the restart",
-        )
+
+        total = RECORD_COUNT + WRITTEN_AFTER_RESTART
+        unread = total - READ_BEFORE_RESTART
+        values = self._consume_and_commit(topic, group, unread, to_end=True)
+        numbers = sorted(map(record_number, values))
+        equal(len(set(numbers)), unread, "distinct records after the restart")
+
+        new_numbers = [number for number in numbers if number >= RECORD_COUNT]
+        equal(new_numbers, list(range(RECORD_COUNT, total)), "records produced after the restart")
 
     def _create(self, topic, partitions):
         self.client.create_topic(topic, partitions, {})
@@ -174,22 +205,26 @@ class Scenario:
             f"{partitions} partitions of {topic}",
         )
 
-    def _filled(self, topic, partitions, codec):
-        self._create(topic, partitions)
-        sent = list(records(RECORD_COUNT, partitions, self.base_ms))
-        acked = self.client.produce(topic, sent, codec)
-        for p in range(partitions):
-            offsets = [offset for partition, offset in acked if partition == p]
-            equal(
-                offsets,
-                list(range(RECORD_COUNT // partitions)),
-                f"acknowledged offsets of partition {p}",
-            )
-        for p in range(partitions):
-            want = [Stored(n, r) for n, r in enumerate(r for r in sent if r.partition == p)]
-            equal(self.client.read(topic, p, len(want)), want, f"records of partition {p}")
+    def _fill_and_verify(self, topic, codec="none"):
+        """Creates and fills a topic. The acknowledged offsets of each partition must have no gaps,
+        and every record must come back unchanged.
+        """
+        self._create(topic, PARTITIONS)
+        sent = list(records(RECORD_COUNT, PARTITIONS, self.base_ms))
+        acknowledged = self.client.produce(topic, sent, codec)
+
+        all_offsets = list(range(RECORD_COUNT // PARTITIONS))
+        for index in range(PARTITIONS):
+            offsets = [offset for partition, offset in acknowledged if partition == index]
+            equal(offsets, all_offsets, f"acknowledged offsets of partition {index}")
+
+        for index in range(PARTITIONS):
+            in_partition = [record for record in sent if record.partition == index]
+            want = [Stored(offset, record) for offset, record in enumerate(in_partition)]
+            equal(self.client.read(topic, index, len(want)), want, f"records of partition {index}")
 
     def _consume_and_commit(self, topic, group, count, to_end=False):
+        """Returns the next `count` values of the group. With `to_end`, no others may follow."""
         member = self.client.member(topic, group)
         got = []
         # Read at most `count` records, because records that are not returned must not be committed
@@ -200,8 +235,12 @@ class Scenario:
                 raise AssertionError(f"{len(got)} of {count} records in {WAIT_S} s")
             got += member.poll(count - len(got))
         member.commit()
+
         if to_end:
-            equal([v for _ in range(3) for v in member.poll(10)], [], "records after the last one")
+            surplus = []
+            for _ in range(3):
+                surplus += member.poll(10)
+            equal(surplus, [], "records after the last one")
         member.close()
         return got
 
@@ -224,7 +263,7 @@ def wait_until(condition, what):
         time.sleep(0.05)
 
 
-def pump_until(members, condition, what, got=None):
+def poll_until(members, condition, what, on_values=lambda values: None):
     """Polls all members in turn until the condition holds. Consumers only take part in a rebalance
     while they poll.
     """
@@ -234,6 +273,4 @@ def pump_until(members, condition, what, got=None):
             owned = [sorted(m.assignment()) for m in members]
             raise AssertionError(f"not within {WAIT_S} s: {what}; assignments {owned}")
         for member in members:
-            values = member.poll(100)
-            if got is not None:
-                got += values
+            on_values(member.poll(100))

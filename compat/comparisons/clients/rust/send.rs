@@ -3,18 +3,21 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rdkafka::ClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::Message;
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
 
 use crate::check::Outcome;
 
 /// Number of acknowledgements between two lines `acked N` on stdout.
 const PROGRESS_ACKS: u64 = 10_000;
+/// Number of lines between two polls. The producer passes on its delivery reports only in a poll.
+const LINES_PER_POLL: u64 = 1_000;
 
 /// Sends a file. Writes `LINE OFFSET` (both from 0) to `acks_file` for each acknowledged line, and
 /// `acked N` to stdout at intervals. The last line on stdout is `done acked=N failed=N`.
@@ -25,13 +28,7 @@ pub fn send_lines(
     acks_file: &str,
     idempotence: &str,
 ) -> Outcome<()> {
-    let acks = Acks {
-        state: Mutex::new(State {
-            out: BufWriter::new(File::create(acks_file)?),
-            acked: 0,
-            failed: 0,
-        }),
-    };
+    let acks = Acks::create(acks_file)?;
     let producer: BaseProducer<Acks> = ClientConfig::new()
         .set("bootstrap.servers", bootstrap)
         .set("acks", "all")
@@ -41,21 +38,18 @@ pub fn send_lines(
         .set("linger.ms", "5")
         .set("queue.buffering.max.messages", "20000")
         .create_with_context(acks)?;
-    let mut lines = BufReader::new(File::open(file)?).split(b'\n');
-    for number in 0u64.. {
-        let Some(line) = lines.next() else { break };
+
+    let lines = BufReader::new(File::open(file)?).split(b'\n');
+    for (number, line) in (0_u64..).zip(lines) {
         enqueue(&producer, topic, &line?, number)?;
-        if number.is_multiple_of(1_000) {
+        if number.is_multiple_of(LINES_PER_POLL) {
             producer.poll(Duration::ZERO);
         }
     }
     producer.flush(Duration::from_secs(150))?;
-    let mut state = producer
-        .context()
-        .state
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner);
-    state.out.flush()?;
+
+    let mut state = producer.context().lock();
+    state.acks_file.flush()?;
     println!("done acked={} failed={}", state.acked, state.failed);
     Ok(())
 }
@@ -78,28 +72,48 @@ fn enqueue(producer: &BaseProducer<Acks>, topic: &str, line: &[u8], number: u64)
     }
 }
 
+/// Receives the delivery reports of the producer, and writes the acknowledgements to a file.
 struct Acks {
     state: Mutex<State>,
 }
 
 struct State {
-    out: BufWriter<File>,
+    acks_file: BufWriter<File>,
     acked: u64,
+    /// Number of lines that were not delivered, or whose acknowledgement could not be written.
     failed: u64,
+}
+
+impl Acks {
+    fn create(path: &str) -> Outcome<Self> {
+        let state = State {
+            acks_file: BufWriter::new(File::create(path)?),
+            acked: 0,
+            failed: 0,
+        };
+        Ok(Self {
+            state: Mutex::new(state),
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl ClientContext for Acks {}
 
 impl ProducerContext for Acks {
+    /// The line number of the record.
     type DeliveryOpaque = Box<u64>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, line: Box<u64>) {
-        use rdkafka::message::Message;
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+    fn delivery(&self, result: &DeliveryResult<'_>, line_number: Box<u64>) {
+        let mut state = self.lock();
         match result {
             Ok(message) => {
                 state.acked += 1;
-                if writeln!(state.out, "{line} {}", message.offset()).is_err() {
+                let written = writeln!(state.acks_file, "{line_number} {}", message.offset());
+                if written.is_err() {
                     state.failed += 1;
                 }
                 if state.acked.is_multiple_of(PROGRESS_ACKS) {
@@ -108,7 +122,7 @@ impl ProducerContext for Acks {
             }
             Err((error, _)) => {
                 state.failed += 1;
-                eprintln!("line {line}: {error}");
+                eprintln!("line {line_number}: {error}");
             }
         }
     }
