@@ -16,15 +16,12 @@ use tempfile::TempDir;
 use test_client::Client;
 
 use crate::cluster::until;
+use crate::program;
 use crate::records::create_topic;
 
 fn ottla(folder: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command
-        .current_dir(folder)
-        .args(arguments)
-        .env_remove("OTTLA_LOG")
-        .env_remove("RUST_LOG");
+    let mut command = program::ottla();
+    command.current_dir(folder).args(arguments);
     command
 }
 
@@ -198,11 +195,8 @@ fn only_a_debug_build_calls_itself_one() {
 fn a_node_that_was_started_with_nohup_ignores_sighup() {
     let folder = folder();
     let mut command = Command::new("nohup");
-    command.arg(env!("CARGO_BIN_EXE_ottla")).args(FREE_PORTS);
-    command
-        .current_dir(folder.path())
-        .env_remove("OTTLA_LOG")
-        .env_remove("RUST_LOG");
+    command.arg(program::PATH).args(FREE_PORTS);
+    command.current_dir(folder.path()).env_clear();
     let mut running = Running::begin(command);
 
     running.signal(Signal::SIGHUP);

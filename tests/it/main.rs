@@ -34,6 +34,7 @@ mod node;
 mod node_connections;
 mod oauth;
 mod planned_stop;
+mod program;
 mod quorum;
 mod quotas;
 mod records;

@@ -24,6 +24,7 @@ use test_client::{Client, TIMEOUT};
 
 use crate::cluster::until;
 use crate::node::Node;
+use crate::program;
 use crate::records::{batch, create_topic, fetch_request, produce_request};
 
 const LISTENERS: &str =
@@ -321,7 +322,7 @@ fn ottla_check_warns_about_an_expired_revocation_list() {
             authority.revoke_until(&[], year),
         )
         .unwrap();
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"))
+        let output = program::ottla()
             .current_dir(folder.path())
             .arg("check")
             .args(settings.iter().flat_map(|setting| ["--override", *setting]))
@@ -346,7 +347,7 @@ fn ottla_check_warns_about_dynamic_settings_without_effect() {
     }
     node.close();
 
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"))
+    let output = program::ottla()
         .args(["check", "--override", "listeners=PLAINTEXT://127.0.0.1:0"])
         .args(["--override", &format!("log.dirs={data}")])
         .output();
@@ -402,7 +403,7 @@ fn without_a_trust_store_the_authorities_of_the_system_are_trusted() {
 
     for (installed, is_trusted) in [(authority.pem(), true), (Authority::new().pem(), false)] {
         std::fs::write(&roots, installed).unwrap();
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut command = program::ottla();
         command.args([
             "topic",
             "list",

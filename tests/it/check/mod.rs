@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use tempfile::TempDir;
 
 use crate::cluster::until;
 use crate::history::extract;
+use crate::program;
 
 const FILE: &str = "server.properties";
 const NODE: &str = "process.roles=broker,controller\nnode.id=1\n\
@@ -84,7 +85,7 @@ impl Folder {
 
     /// Returns whether the program succeeded, and its output.
     fn run(&self, arguments: &[&str]) -> (bool, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut command = program::ottla();
         command
             .current_dir(self.0.path())
             .args(arguments)

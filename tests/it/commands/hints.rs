@@ -1,8 +1,7 @@
 //! Mistakes, and the habits of other tools, get a result or a hint.
 
-use std::process::Command;
-
 use super::start;
+use crate::program;
 
 #[test]
 fn misspelled_names_get_a_suggestion() {
@@ -69,7 +68,7 @@ fn only_kafka_storage_prints_the_bootstrap_metadata() {
         ("kafka-storage format", "Bootstrap"),
     ] {
         let folder = tempfile::tempdir().expect("a directory");
-        let mut format = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let mut format = program::ottla();
         format.current_dir(folder.path()).args(command.split(' '));
         let output = format
             .args(["-s", "-t", "JEXY6aqzQY-32P5TStzaFg"])

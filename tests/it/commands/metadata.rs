@@ -2,6 +2,7 @@
 //! start.
 
 use super::{start, wait_until};
+use crate::program;
 
 #[test]
 fn a_running_producer_and_consumer_use_new_partitions() {
@@ -58,7 +59,7 @@ fn a_consumer_starts_at_a_duration_before_now() {
          --timeout-ms 60000 --command-property auto.offset.reset=by_duration:PT1H",
         ottla.0
     );
-    let mut consumer = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut consumer = program::ottla();
     let output = consumer
         .args(arguments.split(' '))
         .output()

@@ -15,7 +15,7 @@ mod terminal;
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::SocketAddr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -23,6 +23,7 @@ use nix::unistd::Pid;
 use ottla_testing::Cluster;
 
 use crate::node::Node;
+use crate::program;
 
 const SETTINGS: [(&str, &str); 6] = [
     (
@@ -58,8 +59,8 @@ fn wait_until(mut is_done: impl FnMut() -> bool) {
 
 impl Commands {
     fn spawn(&self, arguments: &str) -> Running {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-        command.env_clear().args(arguments.split_whitespace());
+        let mut command = program::ottla();
+        command.args(arguments.split_whitespace());
         command.args(["-b", &self.0.to_string()]);
         command
             .stdin(Stdio::piped())
@@ -309,7 +310,7 @@ fn a_consumer_names_the_broker_that_has_sent_an_invalid_batch() {
 #[test]
 fn tools_name_the_likely_cause_of_a_closed_connection_at_once() {
     let node = crate::sasl::start(&[]);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = program::ottla();
     let address = node.address_of("SAFE").to_string();
     command.args([
         "kafka-cluster",

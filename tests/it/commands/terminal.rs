@@ -7,16 +7,14 @@ use std::process::{Command, Stdio};
 use nix::pty::openpty;
 
 use super::{Commands, Running, start, wait_until};
+use crate::program;
 
 const GROUP: &str = "g\x1b]0;title\x07\u{9b}\nforged";
 const ESCAPED_GROUP: &str = r"g\u001b]0;title\u0007\u009b\nforged";
 
 fn command(arguments: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command
-        .env_clear()
-        .args(arguments.split(' '))
-        .stdin(Stdio::null());
+    let mut command = program::ottla();
+    command.args(arguments.split(' ')).stdin(Stdio::null());
     command
 }
 

@@ -1,6 +1,6 @@
 //! Tests of the routes for users, ACLs, quotas and delegation tokens.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -17,6 +17,7 @@ use super::{Browser, HERE};
 use crate::acls::{self, AUTHORIZER};
 use crate::cluster::until;
 use crate::node::Node;
+use crate::program;
 use crate::sasl;
 
 const SUPER_USERS: (&str, &str) = ("super.users", "User:alice;User:ANONYMOUS");
@@ -44,15 +45,7 @@ fn wait_for_total(page: &mut Browser, route: &str, total: usize) -> Value {
 /// Runs the equivalent command of a response in a shell.
 fn run(node: &Node, response: &Value) -> Output {
     let command = response["command"].as_str().unwrap();
-    let script = format!(
-        r#"ottla() {{ "$PROGRAM" "$@" -b {}; }}; {command}"#,
-        node.address()
-    );
-    let mut shell = Command::new("/bin/sh");
-    shell
-        .env_clear()
-        .env("PROGRAM", env!("CARGO_BIN_EXE_ottla"));
-    shell.args(["-c", &script]).output().unwrap()
+    program::shell(node.address(), command).output().unwrap()
 }
 
 fn run_confirmed(node: &Node, preview: &Value) {

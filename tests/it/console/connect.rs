@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::net::{TcpListener, TcpStream};
-use std::process::{Child, Command};
+use std::process::Child;
 
 use serde_json::{Value, json};
 
@@ -10,6 +10,7 @@ use super::stand_in::{MARKER, StandIn};
 use super::{Browser, HERE, HttpResponse, commit, produce};
 use crate::cluster::{free_address, until};
 use crate::node::Node;
+use crate::program;
 use crate::records::{batch, batch_of, create_topic};
 
 const CONNECT_URL: &str = "ottla.console.connect.main.url";
@@ -322,7 +323,7 @@ impl Drop for Process {
 
 fn start_process(folder: &std::path::Path, log: &File, url: &str) -> (Process, Browser) {
     let address = free_address();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+    let mut command = program::ottla();
     command.current_dir(folder).env("OTTLA_LOG", "debug");
     for (key, value) in [
         (

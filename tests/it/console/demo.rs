@@ -10,8 +10,7 @@ use nix::unistd::Pid;
 
 use super::Browser;
 use crate::cluster::until;
-
-const OTTLA: &str = env!("CARGO_BIN_EXE_ottla");
+use crate::program;
 
 /// A running demo, killed if the test ends early.
 struct Demo {
@@ -20,8 +19,8 @@ struct Demo {
 }
 
 fn demo_command(dir: &Path, console_port: u16) -> Command {
-    let mut command = Command::new(OTTLA);
-    command.env_clear().env("TMPDIR", dir);
+    let mut command = program::ottla();
+    command.env("TMPDIR", dir);
     command.args([
         "demo",
         "--port=0",
@@ -60,10 +59,8 @@ impl Demo {
 
     /// Runs a command against the demo. Returns its output if it succeeds.
     fn run(&self, arguments: &str) -> Option<String> {
-        let mut command = Command::new(OTTLA);
-        command
-            .env_clear()
-            .env("OTTLA_BROKERS", self.address("clients").to_string());
+        let mut command = program::ottla();
+        command.env("OTTLA_BROKERS", self.address("clients").to_string());
         let output = command.args(arguments.split(' ')).output().unwrap();
         output
             .status

@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::process::Command;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
@@ -14,6 +13,7 @@ use crate::cluster::{
 };
 use crate::commands::schemas::start_registry;
 use crate::node::Node;
+use crate::program;
 use crate::quotas;
 use crate::records::{batch, batch_of, create_topic, fetch_request};
 
@@ -96,10 +96,8 @@ fn contents(page: &Browser, topic: &str) -> Vec<Value> {
 }
 
 fn shell(node: &Node, script: &str) {
-    let program = env!("CARGO_BIN_EXE_ottla");
-    let address = node.address();
-    let script = format!("set -e; ottla() {{ '{program}' \"$@\" -b {address}; }}\n{script}");
-    let output = Command::new("sh").args(["-c", &script]).output().unwrap();
+    let script = format!("set -e\n{script}");
+    let output = program::shell(node.address(), &script).output().unwrap();
     assert!(output.status.success(), "{script}: {output:?}");
 }
 

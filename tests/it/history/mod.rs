@@ -6,12 +6,12 @@ mod zookeeper_born;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use flate2::read::GzDecoder;
 use tempfile::TempDir;
 
 use crate::node::Node;
+use crate::program;
 
 const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/history");
 
@@ -60,8 +60,8 @@ impl Archive {
 /// Runs one of Apache Kafka's tools, whose arguments are separated by spaces. Returns the standard
 /// output, or the standard error if it fails.
 fn try_tool(node: &Node, arguments: &str) -> Result<String, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
-    command.env_clear().args(arguments.split_whitespace());
+    let mut command = program::ottla();
+    command.args(arguments.split_whitespace());
     command.args(["--bootstrap-server", &node.address().to_string()]);
     let output = command.output().unwrap();
 
