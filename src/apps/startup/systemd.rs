@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn systemd_is_notified_at_path_and_abstract_sockets() {
-        let folder = tempfile::tempdir().expect("a folder");
+        // The path of a socket is limited to about 100 bytes, which $TMPDIR may exceed.
+        let folder = tempfile::tempdir_in("/tmp").expect("a folder");
         let path = folder.path().join("notify");
         let name = format!("ottla-test-{}", std::process::id());
         let abstract_name = SocketAddr::from_abstract_name(&name).expect("an address");
