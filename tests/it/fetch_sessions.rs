@@ -9,6 +9,7 @@ use ottla_base::ErrorCode;
 use test_client::Client;
 
 use crate::node::Node;
+use crate::own_process::in_own_process;
 
 const VERSION: i16 = 13;
 const PARTITIONS: i32 = 100;
@@ -53,35 +54,39 @@ fn poll(session_id: i32, epoch: i32, max_wait_ms: i32) -> FetchRequest {
 
 #[test]
 fn pipelined_fetches_wait_one_after_the_other() {
-    const POLLS: i32 = 5;
-    let node = Node::start();
-    let mut client = node.client();
-    let session_id = open_session(&mut client);
+    in_own_process(|| {
+        const POLLS: i32 = 5;
+        let node = Node::start();
+        let mut client = node.client();
+        let session_id = open_session(&mut client);
 
-    let sent: Vec<i32> = client.together(|client| {
-        let send = |epoch| client.send(VERSION, &poll(session_id, epoch, 1));
-        (1..=POLLS).map(send).collect()
+        let sent: Vec<i32> = client.together(|client| {
+            let send = |epoch| client.send(VERSION, &poll(session_id, epoch, 1));
+            (1..=POLLS).map(send).collect()
+        });
+
+        // The broker must process the fetches one after another; otherwise the earlier ones would
+        // fail with an old session epoch.
+        for correlation_id in sent {
+            let response = client.receive::<FetchRequest>(VERSION, correlation_id);
+            assert_eq!((response.error_code, response.session_id), (0, session_id));
+        }
     });
-
-    // The broker must process the fetches one after another; otherwise the earlier ones would fail
-    // with an old session epoch.
-    for correlation_id in sent {
-        let response = client.receive::<FetchRequest>(VERSION, correlation_id);
-        assert_eq!((response.error_code, response.session_id), (0, session_id));
-    }
 }
 
 #[test]
 fn the_next_fetch_of_a_session_completes_the_waiting_one() {
-    let node = Node::start();
-    let mut first = node.client();
-    let mut second = node.client();
-    let session_id = open_session(&mut first);
+    in_own_process(|| {
+        let node = Node::start();
+        let mut first = node.client();
+        let mut second = node.client();
+        let session_id = open_session(&mut first);
 
-    let waiting = first.send(VERSION, &poll(session_id, 1, FOREVER_MS));
-    // The request with epoch 2 is rejected until the node has started the fetch with epoch 1.
-    while second.call(VERSION, &poll(session_id, 2, 0)).error_code != 0 {}
+        let waiting = first.send(VERSION, &poll(session_id, 1, FOREVER_MS));
+        // The request with epoch 2 is rejected until the node has started the fetch with epoch 1.
+        while second.call(VERSION, &poll(session_id, 2, 0)).error_code != 0 {}
 
-    let ended = first.receive::<FetchRequest>(VERSION, waiting);
-    assert_eq!(ended.error_code, ErrorCode::InvalidFetchSessionEpoch.code());
+        let ended = first.receive::<FetchRequest>(VERSION, waiting);
+        assert_eq!(ended.error_code, ErrorCode::InvalidFetchSessionEpoch.code());
+    });
 }

@@ -7,7 +7,8 @@ use kafka_protocol::messages::MetadataRequest;
 use ottla_api::table::rows;
 use test_client::Client;
 
-use crate::node::{Node, many_descriptors};
+use crate::node::Node;
+use crate::own_process::in_own_process;
 
 /// Asserts that the broker still serves a valid client.
 fn assert_alive(node: &Node) {
@@ -101,22 +102,23 @@ fn invalid_frame_sizes_close_the_connection() {
 
 #[test]
 fn announced_sizes_allocate_no_memory() {
-    let _turn = many_descriptors();
-    let node = Node::start();
-    assert_alive(&node);
-    let before = resident_bytes();
+    in_own_process(|| {
+        let node = Node::start();
+        assert_alive(&node);
+        let before = resident_bytes();
 
-    let mut clients: Vec<Client> = (0..200).map(|_| node.client()).collect();
-    for client in &mut clients {
-        client.send_bytes(&(100u32 << 20).to_be_bytes());
-        client.send_bytes(&[0; 1024]);
-    }
-    assert_alive(&node);
+        let mut clients: Vec<Client> = (0..200).map(|_| node.client()).collect();
+        for client in &mut clients {
+            client.send_bytes(&(100u32 << 20).to_be_bytes());
+            client.send_bytes(&[0; 1024]);
+        }
+        assert_alive(&node);
 
-    let grown = resident_bytes().saturating_sub(before);
-    // The announced frame sizes add up to 20 GB, but the broker must not allocate this memory in
-    // advance. The limit has a margin for other tests in the same process.
-    assert!(grown < 200 << 20, "{} MiB for 200 KiB", grown >> 20);
+        let grown = resident_bytes().saturating_sub(before);
+        // The announced frame sizes add up to 20 GB, but the broker must not allocate this memory
+        // in advance.
+        assert!(grown < 200 << 20, "{} MiB for 200 KiB", grown >> 20);
+    });
 }
 
 fn resident_bytes() -> usize {

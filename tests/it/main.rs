@@ -33,6 +33,7 @@ mod moves;
 mod node;
 mod node_connections;
 mod oauth;
+mod own_process;
 mod planned_stop;
 mod program;
 mod quorum;

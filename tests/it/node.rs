@@ -11,7 +11,6 @@ use ottla_broker::{Broker, BrokerError, Environment, threads};
 use ottla_config::{BrokerConfig, Source};
 use ottla_kraft::format::{FormatOptions, InitialVoter, format};
 use ottla_startup::with_console;
-use parking_lot::{Mutex, MutexGuard};
 use tempfile::TempDir;
 use test_client::Client;
 use tokio::runtime::Runtime;
@@ -239,13 +238,6 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.close();
     }
-}
-
-/// Waits until no other test holds this guard. All tests share the file descriptors of one process,
-/// so tests that need several hundred of them take turns.
-pub fn many_descriptors() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock()
 }
 
 /// Returns the configuration of a node with its data in `folder`. `settings` override the defaults.

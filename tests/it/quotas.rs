@@ -15,7 +15,8 @@ use kafka_protocol::protocol::StrBytes;
 use test_client::Client;
 
 use crate::cluster::{controller_with, free_address, join_with, until};
-use crate::node::{Node, many_descriptors};
+use crate::node::Node;
+use crate::own_process::in_own_process;
 use crate::records::{Topic, batch, create_topic, fetch_request, produce_request};
 
 const INVALID_REQUEST: i16 = 42;
@@ -279,26 +280,27 @@ fn an_address_that_connects_too_often_is_cut_off_after_a_while() {
 
 #[test]
 fn connections_beyond_the_delayed_closes_are_also_refused() {
-    let _turn = many_descriptors();
-    let node = Node::start_with(&WINDOWS);
-    let mut admin = node.client();
-    let ip = [("ip", Some("127.0.0.1"))];
-    assert_eq!(
-        set(&mut admin, &ip, "connection_creation_rate", Some(1.0)),
-        0
-    );
+    in_own_process(|| {
+        let node = Node::start_with(&WINDOWS);
+        let mut admin = node.client();
+        let ip = [("ip", Some("127.0.0.1"))];
+        assert_eq!(
+            set(&mut admin, &ip, "connection_creation_rate", Some(1.0)),
+            0
+        );
 
-    let started = Instant::now();
-    let mut clients: Vec<Client> = (0..200).map(|_| node.client()).collect();
-    for client in &mut clients {
-        client.send(2, &ApiVersionsRequest::default());
-    }
-    let served = clients.iter_mut().filter_map(Client::receive_frame).count() as u64;
-    assert!(served <= 2 * (started.elapsed().as_secs() + 2), "{served}");
+        let started = Instant::now();
+        let mut clients: Vec<Client> = (0..200).map(|_| node.client()).collect();
+        for client in &mut clients {
+            client.send(2, &ApiVersionsRequest::default());
+        }
+        let served = clients.iter_mut().filter_map(Client::receive_frame).count() as u64;
+        assert!(served <= 2 * (started.elapsed().as_secs() + 2), "{served}");
 
-    assert_eq!(set(&mut admin, &ip, "connection_creation_rate", None), 0);
-    let response = node.client().call(2, &ApiVersionsRequest::default());
-    assert_eq!(response.error_code, 0);
+        assert_eq!(set(&mut admin, &ip, "connection_creation_rate", None), 0);
+        let response = node.client().call(2, &ApiVersionsRequest::default());
+        assert_eq!(response.error_code, 0);
+    });
 }
 
 #[test]

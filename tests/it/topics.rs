@@ -27,7 +27,8 @@ use kafka_protocol::protocol::StrBytes;
 use test_client::Client;
 
 use crate::cluster::{self, controller_with, free_address, join_with, until};
-use crate::node::{Node, many_descriptors};
+use crate::node::Node;
+use crate::own_process::in_own_process;
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const INVALID_TOPIC_EXCEPTION: i16 = 17;
@@ -105,23 +106,24 @@ fn metadata_can_wait_for_the_topic_that_it_creates() {
 
 #[test]
 fn more_auto_creations_than_the_limit_succeed_after_retries() {
-    let _turn = many_descriptors();
-    let at = free_address();
-    let mut controller = controller_with(&at, "controller", &[]);
-    let broker = join_with(&at, "2", &[]);
-    let client = &mut broker.client();
+    in_own_process(|| {
+        let at = free_address();
+        let mut controller = controller_with(&at, "controller", &[]);
+        let broker = join_with(&at, "2", &[]);
+        let client = &mut broker.client();
 
-    let mut missing = Vec::from_iter(0..260);
-    let mut count_missing = || {
-        missing.retain(|number| describe(client, &format!("t{number}"), true).error_code != 0);
-        missing.len()
-    };
+        let mut missing = Vec::from_iter(0..260);
+        let mut count_missing = || {
+            missing.retain(|number| describe(client, &format!("t{number}"), true).error_code != 0);
+            missing.len()
+        };
 
-    controller.close();
-    assert_eq!(count_missing(), 260);
+        controller.close();
+        assert_eq!(count_missing(), 260);
 
-    controller.try_start().unwrap();
-    until("all topics exist", || count_missing() == 0);
+        controller.try_start().unwrap();
+        until("all topics exist", || count_missing() == 0);
+    });
 }
 
 #[test]

@@ -6,7 +6,8 @@ use std::net::TcpStream;
 use serde_json::json;
 
 use super::{Browser, HERE, connect, get, get_as, send};
-use crate::node::{Node, many_descriptors};
+use crate::node::Node;
+use crate::own_process::in_own_process;
 use crate::records::create_topic;
 
 #[test]
@@ -143,12 +144,13 @@ fn a_used_console_port_does_not_prevent_the_start() {
 
 #[test]
 fn idle_connections_do_not_block_other_clients() {
-    let _turn = many_descriptors();
-    let node = Node::start_with(&[HERE]);
+    in_own_process(|| {
+        let node = Node::start_with(&[HERE]);
 
-    let hanging: Vec<TcpStream> = (0..100).map(|_| connect(node.console_address())).collect();
-    assert_eq!(get(&node, "/api/v1/session").status, 200);
+        let hanging: Vec<TcpStream> = (0..100).map(|_| connect(node.console_address())).collect();
+        assert_eq!(get(&node, "/api/v1/session").status, 200);
 
-    drop(hanging);
-    assert_eq!(get(&node, "/api/v1/session").status, 200);
+        drop(hanging);
+        assert_eq!(get(&node, "/api/v1/session").status, 200);
+    });
 }

@@ -16,7 +16,8 @@ use serde_json::{Value, json};
 use super::{Browser, HERE, connect, get, produce};
 use crate::acls::{self, ALLOW, AUTHORIZER, DESCRIBE, LITERAL, TOPIC};
 use crate::cluster::until;
-use crate::node::{Node, many_descriptors};
+use crate::node::Node;
+use crate::own_process::in_own_process;
 use crate::records::{batch, create_topic};
 use crate::sasl;
 
@@ -129,28 +130,29 @@ fn polling_and_streams_do_not_delay_the_idle_logout() {
 
 #[test]
 fn streams_count_towards_the_budget_and_end_with_their_connection() {
-    let _turn = many_descriptors();
-    let node = Node::start_with(&[HERE]);
-    create_topic(&mut node.client(), "t");
-    let page = Browser::open(&node);
-    let is_accepted = |watch: &Watch| watch.status_line.contains(" 200 ");
+    in_own_process(|| {
+        let node = Node::start_with(&[HERE]);
+        create_topic(&mut node.client(), "t");
+        let page = Browser::open(&node);
+        let is_accepted = |watch: &Watch| watch.status_line.contains(" 200 ");
 
-    let mut open: Vec<Watch> = (0..100)
-        .map(|_| Watch::open(&page))
-        .take_while(is_accepted)
-        .collect();
-    assert!((90..=96).contains(&open.len()), "{}", open.len());
-    assert!(Watch::open(&page).status_line.contains(" 429 "));
-    assert_eq!(get(&node, "/metrics").status, 200);
+        let mut open: Vec<Watch> = (0..100)
+            .map(|_| Watch::open(&page))
+            .take_while(is_accepted)
+            .collect();
+        assert!((90..=96).contains(&open.len()), "{}", open.len());
+        assert!(Watch::open(&page).status_line.contains(" 429 "));
+        assert_eq!(get(&node, "/metrics").status, 200);
 
-    assert_eq!(
-        open[0].next_line()["type"],
-        "item",
-        "the oldest stream is still open"
-    );
+        assert_eq!(
+            open[0].next_line()["type"],
+            "item",
+            "the oldest stream is still open"
+        );
 
-    open.pop();
-    until("the closed stream has ended", || {
-        is_accepted(&Watch::open(&page))
+        open.pop();
+        until("the closed stream has ended", || {
+            is_accepted(&Watch::open(&page))
+        });
     });
 }

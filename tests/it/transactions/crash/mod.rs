@@ -23,6 +23,7 @@ use campaign_size::campaign_size;
 use life::{Clients, Life, NEVER};
 
 use super::{Node, prepare};
+use crate::own_process::in_own_process;
 
 const SETTINGS: [(&str, &str); 5] = [
     ("transaction.state.log.num.partitions", "1"),
@@ -186,15 +187,15 @@ fn crash_everywhere(level: i16, every: usize) {
 
 #[test]
 fn transactions_outlive_a_crash_at_any_change_of_the_disk() {
-    crash_everywhere(2, campaign_size(13, 1));
+    in_own_process(|| crash_everywhere(2, campaign_size(13, 1)));
 }
 
 #[test]
 fn transactions_of_version_1_outlive_a_crash_at_any_change_of_the_disk() {
-    crash_everywhere(1, campaign_size(29, 5));
+    in_own_process(|| crash_everywhere(1, campaign_size(29, 5)));
 }
 
 #[test]
 fn transactions_of_version_0_outlive_a_crash_at_any_change_of_the_disk() {
-    crash_everywhere(0, campaign_size(29, 5));
+    in_own_process(|| crash_everywhere(0, campaign_size(29, 5)));
 }
