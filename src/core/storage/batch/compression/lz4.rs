@@ -117,79 +117,64 @@ fn check_blocks(blocks: &[u8], flags: u8, plain_bytes_max: usize) -> Result<&[u8
 
 /// Returns whether a compressed block has data and follows the rules for the end of a block.
 /// liblz4 and lz4-java enforce these rules, and [`decoder`] does not.
+///
+/// This loop runs for every sequence of every produced batch. It advances an index, because
+/// shortening a slice instead needs a quarter more instructions.
 fn is_valid_block(block: &[u8], plain_bytes_max: usize) -> bool {
-    let mut rest = block;
+    let mut position = 0;
     let mut plain_bytes = 0;
 
-    while let Some(sequence) = read_sequence(&mut rest) {
-        plain_bytes += sequence.literal_bytes;
+    while let Some(&token) = block.get(position) {
+        position += TOKEN_BYTES;
 
-        let Some(match_bytes) = sequence.match_bytes else {
-            // The block ends here. If it has no data, the decoder stops, whereas Java continues
-            // with the next block. Consumers would then see records that were not validated.
-            return plain_bytes > 0;
+        let Some(literal_bytes) = read_length(token >> 4, block, &mut position) else {
+            return false;
         };
+        position += literal_bytes;
+        plain_bytes += literal_bytes;
 
-        let starts_too_late = plain_bytes + MATCH_MARGIN_BYTES > plain_bytes_max;
-        let lacks_last_literals = rest.len() < TOKEN_BYTES + LAST_LITERALS_MIN;
-        if starts_too_late || lacks_last_literals {
+        let is_last_sequence = position == block.len();
+        if is_last_sequence {
+            // If the block has no data, the decoder stops, whereas Java continues with the next
+            // block. Consumers would then see records that were not validated.
+            return plain_bytes > 0;
+        }
+
+        let match_starts_too_late = plain_bytes + MATCH_MARGIN_BYTES > plain_bytes_max;
+        if match_starts_too_late {
             return false;
         }
-        plain_bytes += match_bytes;
+
+        position += OFFSET_BYTES;
+        let Some(extra_match_bytes) = read_length(token & 0x0f, block, &mut position) else {
+            return false;
+        };
+        plain_bytes += MATCH_BYTES_MIN + extra_match_bytes;
+
+        let lacks_last_literals = position + TOKEN_BYTES + LAST_LITERALS_MIN > block.len();
+        if lacks_last_literals {
+            return false;
+        }
     }
 
-    // The block ends in the middle of a sequence.
+    // The block has no token at all.
     false
 }
 
-/// The decompressed sizes of the two parts of a sequence.
-struct Sequence {
-    literal_bytes: usize,
-    /// `None` in the last sequence of a block.
-    match_bytes: Option<usize>,
-}
-
-/// Consumes the next sequence of a block. Returns `None` if it is truncated.
-#[inline]
-fn read_sequence(rest: &mut &[u8]) -> Option<Sequence> {
-    let token = read_byte(rest)?;
-
-    let literal_bytes = read_length(token >> 4, rest)?;
-    *rest = rest.get(literal_bytes..)?;
-    if rest.is_empty() {
-        return Some(Sequence {
-            literal_bytes,
-            match_bytes: None,
-        });
-    }
-
-    *rest = rest.get(OFFSET_BYTES..)?;
-    let match_bytes = MATCH_BYTES_MIN + read_length(token & 0x0f, rest)?;
-    Some(Sequence {
-        literal_bytes,
-        match_bytes: Some(match_bytes),
-    })
-}
-
 /// Returns the length of literals or of a match, which starts with four bits of the token. If they
-/// are all set, the next bytes are consumed and added, up to the first one below 255.
+/// are all set, the bytes from `position` on are consumed and added, up to the first one below 255.
+/// Returns `None` if the block ends before that.
 #[inline]
-fn read_length(token_bits: u8, rest: &mut &[u8]) -> Option<usize> {
+fn read_length(token_bits: u8, block: &[u8], position: &mut usize) -> Option<usize> {
     let mut len = usize::from(token_bits);
     let mut continues = token_bits == 0x0f;
     while continues {
-        let byte = read_byte(rest)?;
+        let byte = *block.get(*position)?;
+        *position += 1;
         len += usize::from(byte);
         continues = byte == 0xff;
     }
     Some(len)
-}
-
-#[inline]
-fn read_byte(rest: &mut &[u8]) -> Option<u8> {
-    let (&byte, after_byte) = rest.split_first()?;
-    *rest = after_byte;
-    Some(byte)
 }
 
 /// Returns the position of the header checksum.
