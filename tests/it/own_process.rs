@@ -1,7 +1,7 @@
 //! Runs a test in a process of its own.
 //!
 //! The tests of this binary and their brokers share the file descriptors of one process, and the
-//! usual limit is 1,024. A test that needs several hundred would make any other test fail.
+//! usual limit is 1,024. A test that needs several hundred can make concurrent tests fail.
 
 use std::process::Command;
 use std::{env, thread};

@@ -65,7 +65,7 @@ impl ListRead {
         is_running || self.started_at.elapsed() <= FRESH_AGE_MAX
     }
 
-    /// Returns the outcome, if it is recent enough to stand in while the next read is late.
+    /// Returns the outcome, if it is recent enough to be served while the next read is delayed.
     fn fallback_for_next(&self) -> Option<Outcome> {
         if self.started_at.elapsed() >= FALLBACK_AGE_MAX {
             return None;

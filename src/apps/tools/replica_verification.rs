@@ -34,8 +34,8 @@ const OPTIONS: &str = "\
 /// Pause after a fetch in which a partition has failed and no other partition has records.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Stands in for the high watermark of a partition whose replicas have not responded. It makes the
-/// lag negative, so that the partition is reported only if no other one has a higher lag.
+/// Placeholder for the high watermark of a partition whose replicas have not responded. It makes
+/// the lag negative, so that the partition is reported only if no other one has a higher lag.
 const UNKNOWN_HIGH_WATERMARK: i64 = -1;
 
 /// The records that each replica of one partition has returned, by broker id.

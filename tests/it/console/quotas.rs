@@ -96,7 +96,7 @@ fn a_reader_is_refused_if_only_the_leader_throttles_it() {
     quotas::produce(&mut other.client(), &topic, 500_000);
     let mut page = Browser::open(&console);
 
-    // Another console exhausts the quota on the leader, of which this console knows nothing.
+    // Another client exhausts the quota on the leader. The console's own node records no usage.
     set_quota(&console, "consumer_byte_rate", Some(1000.0));
     until("the leader throttles the client id", || {
         let mut client = other.client();

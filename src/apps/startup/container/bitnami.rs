@@ -141,7 +141,7 @@ impl Variables {
             return;
         }
 
-        // The controller starts a quorum of its own, unless it is told about other controllers.
+        // The controller starts a standalone quorum, unless other controllers are configured.
         let initial_controllers = self.get("INITIAL_CONTROLLERS");
         let is_standalone = initial_controllers.is_none() && !names_other_controllers(container);
 

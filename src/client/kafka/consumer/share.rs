@@ -621,7 +621,7 @@ impl ShareConsumer {
         self.queue_acquired(fetched, &data.acquired_records)
     }
 
-    /// Queues the records that lie in the acquired ranges. Acquired offsets without a record, such
+    /// Queues the records within the acquired ranges. Acquired offsets without a record, such
     /// as transaction markers, are acknowledged as gaps.
     ///
     /// For example, with the range 5..=8 and records at 4, 5 and 7, the record 4 is skipped, 5 and

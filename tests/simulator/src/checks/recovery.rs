@@ -91,7 +91,7 @@ async fn check_metadata_and_update_voters(cluster: &Cluster, client: &Client) ->
 }
 
 /// Waits until the cluster has recovered from a fault that destroyed data of one node, and a scrub
-/// finds no damage. The scrub stands in for the weekly pass of the background scrubber.
+/// finds no damage. The scrub replaces the weekly pass of the background scrubber.
 pub async fn await_repair(cluster: &Cluster) {
     // During other faults, the damaged replica may have had the only copy of records that were
     // never committed. No replica can repair these records, so an operator must accept their loss.

@@ -237,7 +237,7 @@ pub fn add_unused_permissions(call: &Call, sources: &mut Sources, topic: &str) {
 /// Returns whether the principal of an ACL may really read or write the topic. Another ACL can deny
 /// the operation, so the authorizer decides.
 fn is_effective(call: &Call, acl: &Acl, direction: Direction, topic: &str) -> bool {
-    // The host `*` is not an address. The unspecified address stands in for it, so that ACLs for
+    // The host `*` is not an address. It is checked as the unspecified address, so that ACLs for
     // particular hosts do not apply.
     let host: IpAddr = acl.host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
     let holder = Ctx::inside(&call.ctx.node, &acl.principal, (host, 0).into());
