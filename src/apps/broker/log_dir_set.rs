@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use ottla_base::Clock;
 use ottla_config::BrokerConfig;
-use ottla_kraft::format::meta_copy;
 use ottla_replica::log_manager::LogManager;
 use ottla_storage::LogDirs;
 use ottla_storage::dirs::ClusterIdentity;
@@ -48,12 +47,6 @@ impl LogDirSet {
         } else {
             None
         };
-
-        // Keep a copy of each `meta.properties`, from which an operator can restore a damaged file.
-        for dir in data.dirs().iter().filter(|dir| !dir.is_offline()) {
-            meta_copy::save(dir.path());
-        }
-        meta_copy::save(metadata_dir);
 
         Ok(Self {
             data: Arc::new(data),

@@ -18,7 +18,6 @@ use ottla_base::{Clock, SystemClock};
 use ottla_config::tiered::{Backend, TieredSettings};
 use ottla_config::{BrokerConfig, EffectiveConfig, without_secrets};
 use ottla_kraft::controller_loop::{OpenError, check_stored_voters};
-use ottla_kraft::format::meta_copy;
 use ottla_kraft::metadata_log::inspection::StoredMetadata;
 use ottla_kraft::metadata_log::repair::RepairPlan;
 use ottla_metadata::Image;
@@ -80,7 +79,7 @@ impl PreflightProblem {
 
 /// Runs the checks that must pass before startup writes to disk. Blocks.
 pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerError> {
-    for error in meta_copy::data_dir_errors(config) {
+    for error in data_dir_errors(config) {
         error!(
             %error,
             "log directory stays offline until meta.properties is repaired and the node restarts"
@@ -109,9 +108,19 @@ pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerEr
     Ok(())
 }
 
+/// Returns the errors of invalid `meta.properties` files in the directories without the metadata
+/// log. These stay offline, and the node starts. Blocks.
+fn data_dir_errors(config: &BrokerConfig) -> impl Iterator<Item = ottla_storage::StorageError> {
+    config
+        .log_dirs
+        .iter()
+        .filter(|dir| **dir != config.metadata_log_dir)
+        .filter_map(|dir| MetaProperties::validate(dir).err())
+}
+
 /// Checks the `meta.properties` files, and opens the directories for read-only inspection. Blocks.
 fn check_directories(config: &BrokerConfig) -> Result<Inspection, BrokerError> {
-    meta_copy::check(config, &config.metadata_log_dir)?;
+    MetaProperties::validate(&config.metadata_log_dir)?;
     dir_identity::check(config)?;
 
     let inspection = Inspection::open(&config.log_dirs, &config.metadata_log_dir)?;
@@ -306,7 +315,7 @@ impl Preflight {
     ) -> Result<Option<StoredMetadata>, BrokerError> {
         let controllers = self.record_refusal(to_controllers(config));
 
-        for error in meta_copy::data_dir_errors(config) {
+        for error in data_dir_errors(config) {
             self.problems
                 .push(PreflightProblem::other(error.to_string()));
         }

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use ottla_base::ids::uuid_from_string;
 use ottla_config::BrokerConfig;
-use ottla_kraft::format::{FormatOptions, Formatted, InitialVoter, format, meta_copy};
+use ottla_kraft::format::{FormatOptions, Formatted, InitialVoter, format};
 
 use super::config;
 use super::system_error::explain;
@@ -112,12 +112,6 @@ fn try_run(command: &Format) -> Result<Vec<String>> {
         ..arguments.to_options(&config, command.cluster_id.clone())?
     };
 
-    // Many scripts run this command with `--ignore-formatted` before each start. If a
-    // `meta.properties` is damaged, such a script fails here and never reaches the start, which
-    // would explain the damage. This command therefore runs the same check.
-    if arguments.ignore_formatted {
-        meta_copy::check_against_copies(&config).map_err(explain)?;
-    }
     let formatted = format(&options).map_err(explain)?;
 
     if !arguments.add_scram.is_empty() && !is_initial_controller(&config, arguments) {
@@ -166,10 +160,6 @@ pub fn format_missing(
     cluster_id: String,
     release_version: String,
 ) -> Result<()> {
-    // Each directory has a backup of its `meta.properties`. If the file is damaged, fail with the
-    // command that restores it.
-    meta_copy::check_against_copies(config).map_err(explain)?;
-
     let options = FormatOptions {
         release_version: Some(release_version),
         ignore_formatted: true,

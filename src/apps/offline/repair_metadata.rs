@@ -1,9 +1,8 @@
 //! `ottla repair-metadata`: repairs of a stopped node's KRaft files that need information or
 //! consent from the operator (decision 27).
 //!
-//! Each run makes one repair. `--cluster-id` and `--after-restore` apply to any node. The other
-//! repairs concern the vote and the metadata log of a controller; a broker repairs these files by
-//! itself when it starts.
+//! Each run makes one repair. `--after-restore` applies to any node. The other repairs concern the
+//! vote and the metadata log of a controller; a broker repairs these files when it starts.
 
 use std::io::{IsTerminal as _, stdin};
 use std::path::PathBuf;
@@ -11,8 +10,6 @@ use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
 use ottla_commands::{CommandError, prompt};
-use ottla_config::BrokerConfig;
-use ottla_kraft::format::meta_copy;
 use ottla_kraft::metadata_log::repair::manual;
 use ottla_kraft::metadata_log::restore;
 
@@ -25,9 +22,6 @@ pub struct RepairMetadata {
     /// Configuration file of the node. Default: Ottla's built-in configuration.
     #[arg(long, short)]
     config: Option<PathBuf>,
-    /// Write a damaged meta.properties again, with the id of this cluster.
-    #[arg(long, group = "repair", value_name = "ID", allow_hyphen_values = true)]
-    cluster_id: Option<String>,
     /// Write a damaged quorum-state again. All other controllers must follow the leader of this
     /// epoch.
     #[arg(long, group = "repair", value_name = "EPOCH")]
@@ -68,9 +62,6 @@ pub fn run(arguments: &RepairMetadata) -> ExitCode {
 fn try_run(arguments: &RepairMetadata) -> Result<String> {
     let (config, _) = config::load_for_tool(arguments.config.as_deref())?;
 
-    if let Some(cluster_id) = &arguments.cluster_id {
-        return rewrite_meta_properties(&config, cluster_id);
-    }
     if arguments.after_restore {
         return restore::prepare(&config).map_err(explain);
     }
@@ -102,18 +93,4 @@ fn confirm_loss() -> Result<(), CommandError> {
         ));
     }
     prompt("Continue?")
-}
-
-fn rewrite_meta_properties(config: &BrokerConfig, cluster_id: &str) -> Result<String> {
-    let dirs = meta_copy::rewrite(config, cluster_id).map_err(explain)?;
-    ensure!(
-        !dirs.is_empty(),
-        "no meta.properties of this node is damaged"
-    );
-
-    let lines: Vec<_> = dirs
-        .iter()
-        .map(|dir| format!("Wrote meta.properties in {}.", dir.display()))
-        .collect();
-    Ok(lines.join("\n"))
 }

@@ -19,10 +19,10 @@ use ottla_broker::{Listening, Preflight};
 use ottla_config::{
     Address, BrokerConfig, ClientConfig, Listener, Settings as _, StartError, keys,
 };
-use ottla_kraft::format::meta_copy;
 use ottla_monitoring::metrics::Catalog;
 use ottla_offline::config;
 use ottla_offline::system_error::explain;
+use ottla_storage::dirs::MetaProperties;
 use ottla_storage::dirs::{MetaProperties, lock_holder, was_closed_cleanly};
 use tokio::runtime::Runtime;
 
@@ -169,7 +169,7 @@ impl Findings {
                 // If the node would refuse to start, `add_preflight` reports the reasons, and an
                 // "ok" line for its directories would contradict them.
                 if preflight.refusals.is_empty() {
-                    self.add_intact_directories(config, &directories);
+                    self.add_intact_directories(&directories);
                 }
             }
             Err(error) => self.problem(error.to_string()),
@@ -253,10 +253,10 @@ impl Findings {
     }
 
     /// Reports each directory, unless its `meta.properties` is damaged. The preflight reports
-    /// those, with the command that repairs them.
-    fn add_intact_directories(&mut self, config: &BrokerConfig, directories: &[PathBuf]) {
+    /// those.
+    fn add_intact_directories(&mut self, directories: &[PathBuf]) {
         for directory in directories {
-            if meta_copy::check(config, directory).is_ok() {
+            if MetaProperties::validate(directory).is_ok() {
                 self.add_directory(directory);
             }
         }

@@ -25,7 +25,6 @@ use std::time::SystemTime;
 use anyhow::{Context as _, Result, bail, ensure};
 use ottla_base::{Clock as _, SystemClock, Uuid};
 use ottla_config::BrokerConfig;
-use ottla_kraft::format::meta_copy;
 use ottla_kraft::metadata_log::snapshot_file::{self, Head, SnapshotId};
 use ottla_metadata::Image;
 use ottla_offline::config::{directories, load_for_tool};
@@ -205,9 +204,6 @@ fn undo_locked(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
 
     // Revert step 3: restore the original `meta.properties`.
     for (disk, journal) in &journals {
-        // A start of Ottla may have saved a backup of the KRaft `meta.properties`, which must not
-        // outlive the original.
-        disk.remove(&disk.root().join(meta_copy::COPY_NAME))?;
         let path = disk.root().join(META_PROPERTIES);
         match &journal.meta_properties {
             Some(text) => disk.replace(&path, text.as_bytes())?,

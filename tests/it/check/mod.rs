@@ -359,7 +359,7 @@ fn partitions_without_their_metadata_are_reported() {
 #[test]
 fn refusals_for_damaged_metadata_print_the_command_that_solves_them() {
     type Change = fn(&Folder);
-    let cases: [(Change, &str, &str); 4] = [
+    let cases: [(Change, &str, &str); 3] = [
         (truncate_metadata_log, "--accept-loss", "--yes"),
         (
             |folder| {
@@ -377,14 +377,6 @@ fn refusals_for_damaged_metadata_print_the_command_that_solves_them() {
             },
             "--leader-epoch",
             "7",
-        ),
-        (
-            |folder| {
-                folder.write("a/meta.properties", [0xff; 20]);
-                folder.write("a/meta.properties.copy", "{");
-            },
-            "--cluster-id",
-            "it-cluster-0000000000w",
         ),
     ];
 
@@ -419,21 +411,6 @@ fn a_loss_of_metadata_needs_a_confirmation() {
 }
 
 #[test]
-fn a_mistyped_cluster_id_is_reported_with_its_file() {
-    let folder = Folder::formatted();
-    folder.set("log.dirs=a");
-    folder.write("a/meta.properties", [0xff; 20]);
-
-    let repair = |id| folder.run(&["repair-metadata", "-c", FILE, "--cluster-id", id]);
-    assert!(repair("foo").0);
-
-    let (passed, output) = repair("it-cluster-0000000000w");
-    let advice =
-        "a/meta.properties is not damaged, and has the cluster id foo. If that id was mistyped";
-    assert!(!passed && output.contains(advice), "{output}");
-}
-
-#[test]
 fn a_format_before_each_start_refuses_a_damaged_file() {
     let folder = Folder::used();
     folder.replace("a/meta.properties", "version=1", "version=3");
@@ -442,26 +419,15 @@ fn a_format_before_each_start_refuses_a_damaged_file() {
     let command =
         format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
     let (passed, output) = folder.run(&command.split(' ').collect::<Vec<_>>());
-    assert!(
-        !passed && output.contains("cp a/meta.properties.copy"),
-        "{output}"
-    );
+    assert!(!passed && output.contains("a/meta.properties"), "{output}");
     assert!(files(folder.0.path()) == before);
 }
 
 #[test]
-fn a_deleted_meta_properties_is_restored_by_the_printed_command() {
+fn a_directory_with_logs_and_without_meta_properties_is_refused() {
     let folder = Folder::used();
     fs::remove_file(folder.path("a/meta.properties")).unwrap();
-    folder.assert_refused("cp a/meta.properties.copy a/meta.properties");
-
-    fs::copy(
-        folder.path("a/meta.properties.copy"),
-        folder.path("a/meta.properties"),
-    )
-    .unwrap();
-    let (passed, report) = folder.run(&["check", FILE]);
-    assert!(passed, "{report}");
+    folder.assert_refused("meta.properties");
 }
 
 fn truncate_metadata_log(folder: &Folder) {
@@ -474,16 +440,15 @@ fn truncate_metadata_log(folder: &Folder) {
 }
 
 #[test]
-fn a_damaged_meta_properties_is_restored_by_the_printed_command() {
+fn a_damaged_meta_properties_is_refused_until_it_is_corrected() {
     let folder = Folder::used();
     for (from, to) in [("version=1", "version=3"), ("cluster.id", "cluster.ie")] {
         folder.replace("a/meta.properties", from, to);
         let before = files(&folder.path(METADATA_LOG));
-        folder.assert_refused("cp a/meta.properties.copy a/meta.properties");
+        folder.assert_refused("Correct the file");
         assert!(files(&folder.path(METADATA_LOG)) == before, "{to}");
 
-        let copy = fs::read(folder.path("a/meta.properties.copy")).unwrap();
-        folder.write("a/meta.properties", copy);
+        folder.replace("a/meta.properties", to, from);
         let (passed, report) = folder.run(&["check", FILE]);
         assert!(passed, "{to}: {report}");
     }

@@ -91,10 +91,7 @@ fn a_data_directory_with_an_invalid_meta_properties_is_offline() {
         format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
     for command in [vec!["check", FILE], format.split(' ').collect()] {
         let (passed, output) = folder.run(&command);
-        assert!(
-            !passed && output.contains("cp b/meta.properties.copy b/meta.properties"),
-            "{output}"
-        );
+        assert!(!passed && output.contains("b/meta.properties"), "{output}");
     }
 
     node.try_start().unwrap();

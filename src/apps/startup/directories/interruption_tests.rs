@@ -94,7 +94,6 @@ fn formatting_resumes_after_each_step() {
 fn formatting_does_not_resume_beside_other_files() {
     for (name, text) in [
         ("b/.lock", ""),
-        ("b/meta.properties.copy", META),
         (
             "b/meta.properties",
             "version=1\nnode.id=2\ncluster.id=first\n",

@@ -25,7 +25,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, anyhow, bail, ensure};
 use ottla_base::ids::uuid_to_string;
 use ottla_config::{BrokerConfig, SettingError, Settings as _, keys};
-use ottla_kraft::format::{is_from_formatting, meta_copy};
+use ottla_kraft::format::is_from_formatting;
 use ottla_offline::format::FormatArguments;
 use ottla_offline::{config, format};
 use ottla_storage::dirs::{MetaProperties, Owner};
@@ -123,9 +123,6 @@ pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Re
         && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
     {
         return Err(not_a_directory_error(config, file).into());
-    }
-    for dir in &directories {
-        check_meta_properties_not_lost(dir)?;
     }
 
     match directories.iter().find(|dir| is_formatted(dir)) {
@@ -273,28 +270,13 @@ fn cluster_id_of_interrupted_format(config: &BrokerConfig, formatted_dir: &Path)
     belongs_to_node.then_some(meta.identity.cluster_id)
 }
 
-/// Fails if a directory has logs and the copy of `meta.properties`, but not the file itself.
-fn check_meta_properties_not_lost(dir: &Path) -> Result<()> {
-    let is_lost = !is_formatted(dir) && dir.join(meta_copy::COPY_NAME).exists() && has_logs(dir);
-    if is_lost {
-        let dir = dir.display();
-        bail!(
-            "No `meta.properties` found in {dir}, but the directory contains logs. If the file \
-             was deleted by mistake, restore it: cp {dir}/{} {dir}/meta.properties. Otherwise run \
-             `ottla format`",
-            meta_copy::COPY_NAME
-        );
-    }
-    Ok(())
-}
-
 /// Fails if a formatted directory has a different cluster id than the one that the container's
 /// environment specifies.
 fn check_cluster_id(dir: &Path, source: ConfigSource<'_>) -> Result<()> {
     let Some(expected) = configured_cluster_id(source) else {
         return Ok(());
     };
-    // The broker reports an invalid file later, with the command that restores it.
+    // The broker reports an invalid file later.
     let Ok(Some(meta)) = MetaProperties::read(dir) else {
         return Ok(());
     };
@@ -701,7 +683,6 @@ mod tests {
 
         prepare_directories(&config, source).expect("formatted");
 
-        meta_copy::save(root.path());
         let text = std::fs::read_to_string(&path).expect("a file");
         std::fs::write(&path, text.replace("cluster.id", "cluster.ie")).expect("a file");
 
@@ -709,11 +690,6 @@ mod tests {
             plan_format(&config, source).expect("the same cluster"),
             FormatPlan::AlreadyFormatted
         );
-
-        let refusal = meta_copy::check(&config, root.path())
-            .expect_err("a refusal")
-            .to_string();
-        assert!(refusal.contains("To restore the file"), "{refusal}");
     }
 
     #[test]

@@ -57,6 +57,24 @@ impl MetaProperties {
         Ok(read_fields(dir)?.map(|fields| fields.meta))
     }
 
+    /// Fails if the file is readable but invalid. A missing file and I/O errors say nothing about
+    /// its contents.
+    pub fn validate(dir: &Path) -> Result<()> {
+        match read_fields(dir) {
+            Ok(_) => Ok(()),
+            // `InvalidData` means that the file is not UTF-8.
+            Err(StorageError::Io { source, .. })
+                if source.kind() != std::io::ErrorKind::InvalidData =>
+            {
+                Ok(())
+            }
+            Err(error) => Err(StorageError::Directory(format!(
+                "{error}. Correct the file: it needs version=1, node.id, the cluster.id of the \
+                 other nodes, and its previous directory.id"
+            ))),
+        }
+    }
+
     /// Like [`MetaProperties::read`], and adds a missing directory id.
     pub(super) fn read_or_complete(disk: &Disk) -> Result<Self> {
         let dir = disk.root();

@@ -7,7 +7,6 @@
 //! interrupted format can be detected.
 
 mod levels;
-pub mod meta_copy;
 
 use std::fs;
 use std::io;
@@ -312,10 +311,6 @@ fn format_dir(
         };
         write_snapshot(&disk, &dir.join(FIRST_SNAPSHOT.file_name()), &first, &[])?;
     }
-
-    // A running node keeps a copy of `meta.properties`. One that remains here describes the
-    // previous use of this directory, and must not be restored.
-    disk.remove(&path.join(meta_copy::COPY_NAME))?;
 
     // Write `meta.properties` last, because a directory that contains it counts as formatted.
     let identity = ClusterIdentity {
