@@ -15,18 +15,13 @@
 //! are removed, but they show how long the log was.
 //!
 //! The checksum of a batch covers neither its offset nor its leader epoch, so both are compared
-//! with the previous batch:
-//!
-//! - The offsets have no gaps, and the epoch never decreases.
-//! - An epoch begins with a LeaderChange record. Apache Kafka 3 can write that record *late*: it
-//!   then follows the first batches of its epoch, but its timestamp is not later than theirs.
+//! with the previous batch: the offsets have no gaps, and the epoch never decreases.
 //!
 //! The first batch of an epoch is *unconfirmed* until a second batch has the same epoch, because a
 //! damaged epoch field can look like a new epoch. An unconfirmed batch is removed from the run if
 //! the next batch contradicts it, or the file `synced-offset` does. That file has the end offset
 //! and the epoch of the log at its last fsync.
 
-use std::cmp::Ordering;
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -66,7 +61,6 @@ pub(super) struct Tail<'a> {
 struct Batch {
     start: Boundary,
     header: BatchHeader,
-    has_leader_change: bool,
 }
 
 /// How a batch relates to the last batch of the run.
@@ -92,62 +86,20 @@ pub(super) struct Run {
     batch_count: usize,
     /// Whether the last batch has the epoch of its predecessor.
     is_confirmed: bool,
-    /// Set while the LeaderChange record of the epoch is late: the highest timestamp that it may
-    /// have, which is that of the first batch of the epoch.
-    late_leader_change_max_ms: Option<i64>,
 }
 
-impl Run {
-    /// Returns whether `batch` has a valid epoch for the next batch of this run.
-    fn accepts_epoch(&self, batch: &Batch) -> bool {
-        match batch.header.leader_epoch.cmp(&self.epoch) {
-            Ordering::Less => false,
-            Ordering::Equal if batch.has_leader_change => self.awaits_leader_change(batch),
-            Ordering::Equal => true,
-            Ordering::Greater if batch.has_leader_change => true,
-            // The LeaderChange record of the new epoch may be late. After an unconfirmed batch,
-            // this counts as damage instead.
-            Ordering::Greater => self.is_confirmed,
+/// Returns the ids of the voters in the last record of a control batch that lists them.
+fn voters_in(batch: &[u8]) -> Option<Vec<i32>> {
+    let (_, entries) = decode_first(batch).ok()??;
+    entries.into_iter().rev().find_map(|entry| match entry {
+        Entry::Control(ControlRecord::LeaderChange(change)) => {
+            Some(change.voters.iter().map(|(id, _)| *id).collect())
         }
-    }
-
-    /// Returns whether `batch` can be the late LeaderChange record of the current epoch.
-    fn awaits_leader_change(&self, batch: &Batch) -> bool {
-        self.late_leader_change_max_ms
-            .is_some_and(|max_ms| batch.header.max_timestamp <= max_ms)
-    }
-}
-
-/// The contents of a control batch that matter for the scan.
-#[derive(Default)]
-struct ControlSummary {
-    has_leader_change: bool,
-    /// Ids of the voters in the last record that lists them.
-    voters: Option<Vec<i32>>,
-}
-
-impl ControlSummary {
-    /// Decodes a control batch. The summary is empty if that fails.
-    fn of(batch: &[u8]) -> Self {
-        let mut summary = Self::default();
-        let Ok(Some((_, entries))) = decode_first(batch) else {
-            return summary;
-        };
-
-        for entry in entries {
-            match entry {
-                Entry::Control(ControlRecord::LeaderChange(change)) => {
-                    summary.has_leader_change = true;
-                    summary.voters = Some(change.voters.iter().map(|(id, _)| *id).collect());
-                }
-                Entry::Control(ControlRecord::KRaftVoters(voters)) => {
-                    summary.voters = Some(voters.iter().map(|voter| voter.id).collect());
-                }
-                _ => {}
-            }
+        Entry::Control(ControlRecord::KRaftVoters(voters)) => {
+            Some(voters.iter().map(|voter| voter.id).collect())
         }
-        summary
-    }
+        _ => None,
+    })
 }
 
 /// Result of reading all snapshots and segments of a metadata log.
@@ -231,7 +183,7 @@ impl Scan {
         while let Some(header) = reader.next_batch().map_err(io_error(path))?
             && header.is_control()
         {
-            if let Some(voters) = ControlSummary::of(reader.batch()).voters {
+            if let Some(voters) = voters_in(reader.batch()) {
                 self.voters = Some(voters);
             }
         }
@@ -261,20 +213,12 @@ impl Scan {
                 position: reader.batch_position(),
                 offset: header.base_offset,
             };
-            let control = if header.is_control() {
-                ControlSummary::of(reader.batch())
-            } else {
-                ControlSummary::default()
-            };
-
-            if let Some(voters) = control.voters {
+            if header.is_control()
+                && let Some(voters) = voters_in(reader.batch())
+            {
                 self.voters = Some(voters);
             }
-            self.add_batch(&Batch {
-                start,
-                header,
-                has_leader_change: control.has_leader_change,
-            });
+            self.add_batch(&Batch { start, header });
         }
         Ok(())
     }
@@ -311,7 +255,7 @@ impl Scan {
 
         if !self.is_adjacent(run.end, batch.start) {
             Link::Gap
-        } else if run.accepts_epoch(batch) {
+        } else if batch.header.leader_epoch >= run.epoch {
             Link::Continues(run)
         } else {
             Link::EpochConflict
@@ -352,22 +296,12 @@ impl Scan {
     /// Makes this batch the last one of the run. It continues `previous`, or begins a new run if
     /// that is `None`.
     fn append_to_run(&mut self, previous: Option<Run>, batch: &Batch) {
-        let Batch { start, header, .. } = batch;
+        let Batch { start, header } = batch;
 
         let mut needed_from = previous.and_then(|run| run.needed_from);
         if needed_from.is_none() && self.is_needed(batch) {
             needed_from = Some(*start);
         }
-
-        let run_in_same_epoch = previous.filter(|run| run.epoch == header.leader_epoch);
-        let late_leader_change_max_ms = if batch.has_leader_change {
-            None
-        } else if let Some(run) = run_in_same_epoch {
-            run.late_leader_change_max_ms
-        } else {
-            // This batch begins an epoch without a LeaderChange record.
-            Some(header.max_timestamp)
-        };
 
         self.run_before_last_batch = previous;
         self.run = Some(Run {
@@ -379,8 +313,7 @@ impl Scan {
             },
             epoch: header.leader_epoch,
             batch_count: previous.map_or(0, |run| run.batch_count) + 1,
-            is_confirmed: run_in_same_epoch.is_some(),
-            late_leader_change_max_ms,
+            is_confirmed: previous.is_some_and(|run| run.epoch == header.leader_epoch),
         });
     }
 
