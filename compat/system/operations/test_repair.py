@@ -261,11 +261,10 @@ def test_diverged_replica(ctx):
 
 
 @pytest.mark.ci
-@pytest.mark.parametrize("header", ["intact", "destroyed"])
-def test_lagging_follower_keeps_its_copy(ctx, header):
+def test_lagging_follower_keeps_its_copy(ctx):
     """The leader has lost the last batch of an epoch and its epoch checkpoint, and the only other
-    copy is on a follower without the next epoch. Without the header of that batch, the repair waits
-    until the operator has restored the checkpoint.
+    copy is on a follower without the next epoch. The repair waits until the operator has restored
+    the checkpoint.
     """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
@@ -278,26 +277,21 @@ def test_lagging_follower_keeps_its_copy(ctx, header):
         log_bytes(cluster[1]),
         cluster[1].replica_dir("t") / "leader-epoch-checkpoint",
     )
-    epochs, batch = checkpoint.read_text(), list(decode(original))[1]
-    if header == "intact":
-        cluster[1].flip_bit("t", 1)
-    else:
-        cluster[1].segments("t")[0].write_bytes(
-            original[: batch.position] + bytes(batch.size) + original[batch.position + batch.size :]
-        )
+    epochs = checkpoint.read_text()
+    cluster[1].flip_bit("t", 1)
     checkpoint.write_bytes(bytes(20))
-    if header == "destroyed":
-        cluster[1].start()
-        cluster.wait_for("t", leader=1)
-        cluster[2].start()
-        eventually(
-            lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE),
-            "consumers receive an error",
-        )
-        stays(lambda: b"damaged" in log_bytes(cluster[2]), "the follower keeps its copy", 3)
-        cluster[2].stop()
-        cluster[1].stop()
-        checkpoint.write_text(epochs)
+
+    cluster[1].start()
+    cluster.wait_for("t", leader=1)
+    cluster[2].start()
+    eventually(
+        lambda: cluster[1].read("t") == (["kept"], CORRUPT_MESSAGE), "consumers receive an error"
+    )
+    stays(lambda: b"damaged" in log_bytes(cluster[2]), "the follower keeps its copy", 3)
+
+    cluster[2].stop()
+    cluster[1].stop()
+    checkpoint.write_text(epochs)
     expect_repaired_as_leader(cluster, ["kept", "damaged", "next epoch"], original)
 
 

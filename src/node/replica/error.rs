@@ -41,6 +41,8 @@ pub enum ReplicaError {
     UnknownReplica,
     #[error("the leader sent no records that can be appended")]
     NothingUsable,
+    #[error("the log ends in a range that the leader has dropped as lost; waiting for its repair")]
+    EndsInDroppedRange,
     /// A follower could not remove the local records that compaction has removed from the leader's
     /// log.
     #[error("the log is not reconciled with the compacted log of the leader: {0}")]
@@ -91,7 +93,9 @@ impl ReplicaError {
             Self::OffsetOutOfRange => ErrorCode::OffsetOutOfRange,
             Self::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,
             Self::NotDeletable => ErrorCode::PolicyViolation,
-            Self::NothingUsable | Self::NotReconciled(_) => ErrorCode::CorruptMessage,
+            Self::NothingUsable | Self::EndsInDroppedRange | Self::NotReconciled(_) => {
+                ErrorCode::CorruptMessage
+            }
             Self::TimedOut => ErrorCode::RequestTimedOut,
             Self::RemotePending => ErrorCode::ReplicaNotAvailable,
             Self::Remote(_) => ErrorCode::UnknownServerError,

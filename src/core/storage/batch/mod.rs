@@ -105,6 +105,26 @@ impl AnyBatch {
             Self::Legacy(_) => header::NO_LEADER_EPOCH,
         }
     }
+
+    /// Returns whether a repair has written this batch in place of lost records. A batch that
+    /// compaction has emptied keeps its timestamp and its producer.
+    pub fn replaces_lost_records(&self) -> bool {
+        let Self::Current(header) = self else {
+            return false;
+        };
+        header.record_count == 0
+            && header.max_timestamp == header::NO_TIMESTAMP
+            && !header.has_producer_id()
+    }
+
+    /// Returns whether compaction has removed records from this batch. The headers of magic 0 and 1
+    /// do not show that.
+    pub fn is_compacted(&self) -> bool {
+        let Self::Current(header) = self else {
+            return false;
+        };
+        header.record_count <= header.last_offset_delta && !self.replaces_lost_records()
+    }
 }
 
 #[cfg(test)]

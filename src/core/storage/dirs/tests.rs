@@ -146,7 +146,7 @@ fn a_start_after_a_clean_shutdown_does_not_search_unchanged_segments_for_gaps() 
 
     for has_hashes in [true, false] {
         let dirs = node.start();
-        assert_eq!(dirs.logs()[0].suspected_gaps().is_none(), has_hashes);
+        assert_eq!(dirs.logs()[0].suspected_gaps().is_empty(), has_hashes);
         dirs.close_cleanly(0).unwrap();
         std::fs::write(
             node.paths[0].join(crate::checkpoints::SEGMENT_HASHES),

@@ -101,7 +101,7 @@ impl Log {
         // A suspected gap still has to be compared with the other replicas, and an uncompared gap
         // with remote storage. The next start has to detect both kinds again.
         let is_intact = self.damaged_ranges().is_empty()
-            && self.suspected_gaps().is_none()
+            && self.suspected_gaps().is_empty()
             && !self.gaps.has_uncompared();
         if !is_intact || segments.len() <= 1 {
             return None;

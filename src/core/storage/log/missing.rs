@@ -20,7 +20,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime};
 
@@ -30,7 +30,7 @@ use super::state::Writer;
 use crate::batch::AnyBatch;
 use crate::batch_iter::DamagedRange;
 use crate::disk::{Durability, with_suffix};
-use crate::error::{Result, StorageError};
+use crate::error::Result;
 use crate::names::DELETED_SUFFIX;
 use crate::partition_dir::LazyFile;
 use crate::partition_metadata;
@@ -39,15 +39,6 @@ use crate::segment::{Segment, index_of};
 
 /// Changes of a directory within this time may have the same modification time.
 const TIMESTAMP_RESOLUTION: Duration = Duration::from_secs(2);
-
-/// The offset gaps of a segment.
-#[derive(Default)]
-struct SegmentGaps {
-    /// The gaps after the last batch from which compaction has removed records.
-    gaps: Vec<Range<i64>>,
-    /// Whether the segment has such a batch.
-    is_compacted: bool,
-}
 
 /// Files that were removed from the running log.
 impl Log {
@@ -213,12 +204,13 @@ impl Log {
         let segments = self.segments.load();
         let start = self.local_start_offset();
 
-        // Startup has found a gap between two segments, which the repair has not examined yet. The
-        // log remembers only where gaps start, so the result is that single offset.
-        if damaged_ranges.is_empty() && self.gaps.has_gap_between_segments() {
-            let suspected_starts = self.suspected_gaps()?;
-            let gap_start = start.max(*suspected_starts.start());
-            return Some(gap_start..gap_start + 1);
+        // A gap between two segments counts until the repair has examined it.
+        let is_between_segments = |gap: &Range<i64>| {
+            let next = segments.get(index_of(&segments, gap.end));
+            gap.end > start && next.is_some_and(|next| next.base_offset() == gap.end)
+        };
+        if let Some(gap) = self.suspected_gaps().into_iter().find(is_between_segments) {
+            return Some(gap.start.max(start)..gap.end);
         }
 
         // Otherwise, a segment is missing if one damaged range covers its whole file.
@@ -280,11 +272,11 @@ impl Log {
 
 /// Offset gaps.
 impl Log {
-    /// Asks the repair to search the other replicas for the offset gap that starts at `offset`. The
-    /// gap is no proof of a loss, because the log may have been compacted on another broker, or
-    /// under another cleanup policy. Readers skip it meanwhile.
-    pub fn suspect_offset_gap(&self, offset: i64) {
-        self.gaps.suspect(offset);
+    /// Asks the repair to search the other replicas for the records of `gap`. It is no proof of a
+    /// loss, because the log may have been compacted on another broker, or under another cleanup
+    /// policy. Readers skip it meanwhile.
+    pub fn suspect_offset_gap(&self, gap: Range<i64>) {
+        self.gaps.suspect(gap);
         self.disk().report_damage();
     }
 
@@ -321,136 +313,99 @@ impl Log {
                 offsets = ?gap,
                 "log has an offset gap between two segments"
             );
-            self.gaps
-                .suspect_between_segments(gap.start.max(local_offsets.start));
-            self.disk().report_damage();
+            self.suspect_offset_gap(gap.clone());
         }
     }
 
-    /// Returns the offset gaps between the segments from `offset` on, starting with the last one.
-    /// Blocks.
-    ///
-    /// Stops at the last segment that appears compacted. Compaction may have removed tombstones
-    /// and transaction markers there. Filling an earlier gap would then bring back deleted or
-    /// aborted records.
-    pub fn gaps_between_segments(&self, offset: i64) -> Result<Vec<Range<i64>>> {
-        let segments = self.segments();
-        let mut between = Vec::new();
-
-        for segment in segments.iter().skip(index_of(&segments, offset)).rev() {
-            let SegmentGaps { gaps, is_compacted } = self.offset_gaps_of(segment)?;
-            let batches_end = segment.next_offset()?;
-
-            // Only the last gap can lie between this segment and the next one.
-            let inner_gaps = match gaps.as_slice() {
-                [inner @ .., last] if last.start >= batches_end => {
-                    between.push(batches_end..last.end);
-                    inner
-                }
-                all => all,
-            };
-
-            let appears_compacted = is_compacted || !inner_gaps.is_empty();
-            if appears_compacted {
-                break;
-            }
-        }
-        Ok(between)
-    }
-
-    /// Turns one of [`Log::gaps_between_segments`] into a damaged range, unless the log has changed
-    /// there. Blocks.
+    /// Passes a suspected gap to the repair, unless the log has changed there. Readers then stop at
+    /// a gap between two segments. Blocks.
     pub fn record_gap_as_damage(&self, gap: Range<i64>) -> Result<()> {
         let _writer = self.lock_writer();
         let segments = self.segments();
 
-        let Some(segment) = segments.get(index_of(&segments, gap.start)) else {
+        let Some(segment) = segments.get(index_of(&segments, gap.end - 1)) else {
             return Ok(());
         };
         let Some((size, end_offset)) = self.extent_of(segment) else {
             return Ok(());
         };
-        let current_gap = segment.next_offset()?..end_offset;
-        if current_gap != gap {
+        if gap.end < end_offset {
+            self.request_rewrite(gap);
             return Ok(());
         }
 
-        let mut damaged_ranges = self.damage.ranges().to_vec();
+        let missing = segment.next_offset()?..end_offset;
         let mut in_segment = self.damage_in(segment);
+        let is_known = in_segment
+            .iter()
+            .any(|range| range.next_offset == end_offset);
+        if missing.is_empty() || missing.end != gap.end || is_known {
+            return Ok(());
+        }
+
         // The range has offsets but no bytes, and lies at the end of the file.
-        in_segment.push(damaged(segment, size..size, gap));
+        in_segment.push(damaged(segment, size..size, missing));
+        let mut damaged_ranges = self.damage.ranges().to_vec();
         merge(&mut damaged_ranges, segment, in_segment);
         self.set_damaged_ranges(damaged_ranges);
+
+        // Startup may have built the producer state across the gap.
+        self.record_skipped_damage();
         Ok(())
     }
 
-    /// Returns the lowest and the highest offset that [`Log::suspect_offset_gap`] has received.
-    pub fn suspected_gaps(&self) -> Option<RangeInclusive<i64>> {
+    /// Returns the gaps that [`Log::suspect_offset_gap`] has received, in ascending order.
+    pub fn suspected_gaps(&self) -> Vec<Range<i64>> {
         self.gaps.suspected()
     }
 
-    /// Forgets the suspected gaps, unless they differ from `examined`. A read has then reported
-    /// another gap during the examination, and the repair must still see it.
-    pub fn clear_suspected_gaps(&self, examined: &RangeInclusive<i64>) {
+    /// Forgets the suspected gaps that the repair has `examined`.
+    pub fn clear_suspected_gaps(&self, examined: &[Range<i64>]) {
         self.gaps.clear_suspected(examined);
     }
 
-    /// Searches the segments that overlap `offsets` backwards, and returns the offset gaps of the
-    /// first one that has any. Unlike [`Log::gaps_between_segments`], this includes the gaps inside
-    /// a segment. Blocks.
-    ///
-    /// Omits the gaps before a batch from which compaction has removed records. The removed
-    /// records may have been tombstones, so filling an earlier gap could bring back deleted keys.
-    pub fn last_offset_gaps(&self, offsets: Range<i64>) -> Result<Vec<Range<i64>>, StorageError> {
+    /// Returns whether a cleaner may have removed records from `offset` on, in this log or in the
+    /// one that it was copied from. Damaged ranges and suspected gaps do not count. Reads all later
+    /// batch headers, and blocks.
+    pub fn is_compacted_from(&self, offset: i64) -> Result<bool> {
+        if self
+            .cleaned_to()
+            .is_some_and(|cleaned_to| cleaned_to > offset)
+        {
+            return Ok(true);
+        }
+
+        let mut explained_ends: Vec<_> = self.suspected_gaps().iter().map(|gap| gap.end).collect();
+        explained_ends.extend(self.damage.ranges().iter().map(|range| range.next_offset));
+        let is_new_gap = |gap: Range<i64>| !gap.is_empty() && !explained_ends.contains(&gap.end);
+
         let segments = self.segments();
-        let newest_first = segments
-            .iter()
-            .skip(index_of(&segments, offsets.start))
-            .rev()
-            .filter(|segment| segment.base_offset() < offsets.end);
+        let mut expected = offset.max(self.local_start_offset());
+        for segment in segments.iter().skip(index_of(&segments, expected)) {
+            let Some((size, end_offset)) = self.extent_of(segment) else {
+                continue;
+            };
+            let file = segment.open_log()?;
+            let mut walk = segment.walk_headers(&file, 0, size, &self.damage_in(segment));
 
-        for segment in newest_first {
-            let SegmentGaps { gaps, is_compacted } = self.offset_gaps_of(segment)?;
-            if is_compacted || !gaps.is_empty() {
-                return Ok(gaps);
-            }
-        }
-        Ok(Vec::new())
-    }
-
-    /// Finds the offset gaps of a segment by reading its batch headers. Blocks.
-    fn offset_gaps_of(&self, segment: &Segment) -> Result<SegmentGaps> {
-        let Some((size, end_offset)) = self.extent_of(segment) else {
-            return Ok(SegmentGaps::default());
-        };
-
-        let file = segment.open_log()?;
-        let mut walk = segment.walk_headers(&file, 0, size, &[]);
-
-        let mut gaps = Vec::new();
-        let mut is_compacted = false;
-        let mut expected = segment.base_offset().max(self.local_start_offset());
-        while let Some(next) = walk.next_header() {
-            let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
-            // The header of a compressed message set of magic 0 or 1 has no first offset.
-            if let AnyBatch::Current(header) = batch {
-                // A complete batch has `last_offset_delta + 1` records. Only compaction leaves
-                // fewer.
-                let lacks_records = header.record_count <= header.last_offset_delta;
-                if lacks_records {
-                    gaps.clear();
-                    is_compacted = true;
-                } else if header.base_offset > expected {
-                    gaps.push(expected..header.base_offset);
+            while let Some(next) = walk.next_header() {
+                let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
+                // The header of a compressed message set of magic 0 or 1 has no first offset.
+                if let AnyBatch::Current(header) = batch
+                    && batch.next_offset() > expected
+                    && (batch.is_compacted() || is_new_gap(expected..header.base_offset))
+                {
+                    return Ok(true);
                 }
+                expected = expected.max(batch.next_offset());
             }
-            expected = expected.max(batch.next_offset());
-        }
 
-        if expected < end_offset {
-            gaps.push(expected..end_offset);
+            if is_new_gap(expected..end_offset) {
+                return Ok(true);
+            }
+            expected = expected.max(end_offset);
         }
-        Ok(SegmentGaps { gaps, is_compacted })
+        Ok(false)
     }
 }
 

@@ -21,7 +21,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_storage::batch::{AnyBatch, BatchHeader};
+use ottla_storage::batch::{AnyBatch, BatchBuilder, BatchHeader, BatchOptions};
 use ottla_storage::{AppendError, AppendInfo, Blocking, Log, LogPrefix, StorageError};
 
 use super::{NO_EPOCH, Partition, Role, StallCause};
@@ -147,10 +147,8 @@ impl Partition {
 
         self.truncate_damaged_epoch(log, position, data)?;
 
-        // A member of the ISR must not empty its log, because it could be elected in that state.
-        if ends_in_dropped_range(position, data) && !self.is_in_isr() {
-            self.truncate_for_dropped_range(log)?;
-            return Ok(None);
+        if let Some(dropped) = dropped_batch_at(position, data) {
+            return complete_dropped_batch(log, &dropped, position, now_ms).map(Some);
         }
 
         let info = match append(log, data, position.leader_epoch, now_ms) {
@@ -185,21 +183,6 @@ impl Partition {
             );
             log.truncate_to(position.offset)?;
         }
-        Ok(())
-    }
-
-    /// Empties a log that ends inside an empty batch of a dropped range, so that the follower
-    /// fetches all records again.
-    ///
-    /// Truncating to the start of that batch would not be enough. The leader may have written
-    /// transaction markers just before it, and may have dropped earlier ranges too. At these
-    /// offsets, this log would keep the original records and differ from the leader's.
-    fn truncate_for_dropped_range(&self, log: &Log) -> Result<(), ReplicaError> {
-        tracing::warn!(
-            partition = %self.name,
-            "log ends in a range that the leader has dropped as lost; fetching it again"
-        );
-        log.truncate_to(log.local_start_offset())?;
         Ok(())
     }
 
@@ -400,7 +383,7 @@ impl Partition {
         let raises_log_start = data.log_start_offset > log.log_start_offset();
         raises_log_start
             || refetches_damaged_epoch(&log, position)
-            || ends_in_dropped_range(position, data)
+            || dropped_batch_at(position, data).is_some()
     }
 
     /// Whether the response contains records or new offsets.
@@ -493,30 +476,61 @@ fn append(
     Ok(info)
 }
 
-/// Returns whether the follower's log ends inside an empty batch, with which the leader has
-/// replaced lost records.
-fn ends_in_dropped_range(position: &FetchPosition, data: &LeaderData) -> bool {
+/// Returns the empty batch with which the leader has replaced lost records, if the follower's log
+/// ends inside it.
+fn dropped_batch_at(position: &FetchPosition, data: &LeaderData) -> Option<BatchHeader> {
     let records = &data.records;
 
     // This runs for every response, so look at the base offset before parsing the header.
-    let Some(base_offset) = records.first_chunk() else {
-        return false;
-    };
-    if i64::from_be_bytes(*base_offset) >= position.offset {
-        return false;
+    if i64::from_be_bytes(*records.first_chunk()?) >= position.offset {
+        return None;
     }
 
     // At the log start offset, a fetch may begin in the middle of any batch.
     if position.offset <= position.log_start_offset.max(data.log_start_offset) {
-        return false;
+        return None;
     }
 
-    let Ok(first) = BatchHeader::parse(records) else {
-        return false;
-    };
-    first.record_count == 0
+    let header = BatchHeader::parse(records).ok()?;
+    let first = AnyBatch::Current(header);
+    let is_dropped = first.replaces_lost_records()
         && first.last_offset() >= position.offset
-        && has_valid_checksum(&AnyBatch::Current(first), records)
+        && has_valid_checksum(&first, records);
+    is_dropped.then_some(header)
+}
+
+/// Appends the part of a `dropped` batch that follows the log end. Fails until the repair has
+/// replaced the earlier part, and the transaction markers that the leader has written before it.
+fn complete_dropped_batch(
+    log: &Log,
+    dropped: &BatchHeader,
+    position: &FetchPosition,
+    now_ms: i64,
+) -> Result<AppendInfo, ReplicaError> {
+    if !log.ends_with_lost_records()? {
+        // The repair of known damage may be sufficient.
+        if log.damaged_ranges().is_empty() {
+            // The response does not show where the markers are.
+            let start = if log.has_transactional_producers() {
+                log.local_start_offset()
+            } else {
+                dropped.base_offset
+            };
+            log.request_rewrite(start..position.offset);
+        }
+        return Err(ReplicaError::EndsInDroppedRange);
+    }
+
+    let options = BatchOptions {
+        base_offset: position.offset,
+        leader_epoch: dropped.leader_epoch,
+        ..BatchOptions::default()
+    };
+    let last_offset_delta = i32::try_from(dropped.last_offset() - position.offset);
+    let rest = BatchBuilder::empty(options, last_offset_delta.unwrap_or(i32::MAX));
+    let info = log.append_as_follower(&rest, position.leader_epoch, now_ms)?;
+    log.record_end();
+    Ok(info)
 }
 
 /// Returns whether the first batch is intact, and a follower in `leader_epoch` may append it.

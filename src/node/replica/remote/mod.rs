@@ -246,10 +246,12 @@ impl Partition {
         // The segment must not be uploaded with a gap, because the other replicas would then delete
         // their records at these offsets.
         //
-        // The order of the next two reads matters. A concurrent repair first records a suspected
+        // The order of the next reads matters. A concurrent repair first records a suspected
         // gap as damage, and then clears the suspicion. If the damage were read first, both steps
         // could happen between the reads, and neither read would show the gap.
-        let suspected_gaps = log.suspected_gaps();
+        let mut gaps = log.suspected_gaps();
+        let requests = log.segments_to_repair().into_iter();
+        gaps.extend(requests.filter_map(|(_, requested)| requested));
         let first_damaged = log.first_damaged_offset();
 
         if let Some(offset) = first_damaged
@@ -259,14 +261,13 @@ impl Partition {
             return Err(StorageError::Directory(reason).into());
         }
 
-        if let Some(gaps) = suspected_gaps
-            && *gaps.start() < offsets.end
-            && *gaps.end() >= offsets.start
-        {
+        let is_in_segment =
+            |gap: &&Range<i64>| gap.start.max(offsets.start) < gap.end.min(offsets.end);
+        if let Some(gap) = gaps.iter().find(is_in_segment) {
             let reason = format!(
                 "the log has a gap at offset {}, and a replica that may have its records has \
-         not responded",
-                gaps.start()
+                 not responded",
+                gap.start
             );
             return Err(StorageError::Directory(reason).into());
         }

@@ -1,4 +1,4 @@
-//! Repairs damaged segments with the records of other replicas (decision 4).
+//! Repairs damaged segments with the records of other replicas (`docs/developing/repair.md`).
 //!
 //! *Damage* is a range of offsets whose batches are corrupt or missing on the disk. Recovery, a
 //! read or the *scrubber*, which verifies all logs in the background, can find it. A *round* is one
@@ -19,7 +19,6 @@
 //! damaged replica keeps its role: it replicates new records, and serves its intact ones to clients
 //! and to the repairs of other replicas. Only a replica that lacks a whole segment leaves the ISR.
 
-mod latest_values;
 mod missing;
 mod round;
 mod sources;
@@ -38,7 +37,7 @@ use ottla_metadata::image;
 use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, PartitionToFetch};
 use ottla_peers::list_offsets::OffsetSpec;
-use ottla_storage::{Log, ProducerSummary, ReadError};
+use ottla_storage::{Log, ReadError};
 use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
@@ -48,8 +47,7 @@ use tokio::time::Instant;
 use crate::replication::{Connect, Leader, OffsetQuery};
 use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
-use latest_values::LatestValues;
-use round::{Outcome, Progress, ProgressVersion, Round, overlaps};
+use round::{AcceptedLoss, Outcome, Round, overlaps};
 pub(crate) use sources::Response;
 use sources::{Source, Sources, offsets_of};
 
@@ -71,6 +69,11 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after a round that a prompt retry cannot improve: records are lost, or the local disk is
 /// full.
 const SLOW_RETRY: Duration = Duration::from_secs(30);
+/// Limit for the average traffic of rounds that repair nothing.
+const RETRY_BYTES_PER_MS: u64 = 10_000;
+/// Time for which a compacted log waits for an intact in-sync replica, before it reports its damage
+/// as lost. The other replicas may still be catching up, or repairing their own logs.
+const SOURCE_WAIT_MS: i64 = 30_000;
 
 /// Damaged offsets of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -144,35 +147,25 @@ pub(crate) struct RepairState {
     /// Whether an in-sync replica has records that are neither on this disk nor in remote storage.
     lacks_uncopied_records: AtomicBool,
 
-    progress: Mutex<Progress>,
+    /// The unfinished searches of the last round, and the partition epoch for which they are valid.
+    searched: Mutex<(i32, Vec<Range<i64>>)>,
+    /// Time since which all rounds have ended with unmatched ranges.
+    unmatched_since_ms: Mutex<Option<i64>>,
     /// Ends the delay before the next round.
     retry: Notify,
     last_round: Mutex<Outcome>,
-
-    /// Offsets that a round may drop if no replica has them.
-    accepted: Mutex<Vec<Range<i64>>>,
-    /// The part of `accepted` that comes from the operator. These offsets are dropped even if that
-    /// may expose aborted records.
-    accepted_by_operator: Mutex<Vec<Range<i64>>>,
+    accepted: Mutex<Vec<AcceptedLoss>>,
 
     /// The offsets whose aborted transactions have been compared with the markers in the log.
     pub verified_aborts: VerifiedAborts,
 }
 
 impl RepairState {
-    /// Takes the results of earlier rounds. They no longer apply after a change of the partition or
-    /// of the accepted losses.
-    fn take_progress(&self, version: ProgressVersion) -> Progress {
-        let progress = std::mem::take(&mut *self.progress.lock());
-        progress.valid_for(version)
-    }
-
-    /// Keeps what the next round needs, and forgets everything about the damage that a round has
-    /// just repaired.
-    fn end_round(&self, log: &Log, progress: Progress, outcome: &mut Outcome) {
+    /// Forgets everything about the damage that a round has just repaired.
+    fn end_round(&self, log: &Log, outcome: &mut Outcome) {
         let damaged_ranges = log.damaged_ranges();
-        if !damaged_ranges.is_empty() {
-            *self.progress.lock() = progress;
+        if damaged_ranges.is_empty() && log.suspected_gaps().is_empty() {
+            *self.searched.lock() = Default::default();
         }
 
         // The source of a restored segment says nothing about a segment that is missing later.
@@ -185,9 +178,31 @@ impl RepairState {
                 .iter()
                 .any(|range| overlaps(&offsets_of(range), offsets))
         };
-        self.accepted.lock().retain(is_damaged);
-        self.accepted_by_operator.lock().retain(is_damaged);
+        self.accepted
+            .lock()
+            .retain(|loss| is_damaged(&loss.offsets));
         outcome.lost.retain(is_damaged);
+    }
+
+    /// Reports the unmatched ranges as waiting, and as lost after [`SOURCE_WAIT_MS`].
+    fn classify_unmatched(&self, outcome: &mut Outcome, now_ms: i64) {
+        let mut since_ms = self.unmatched_since_ms.lock();
+        if outcome.unmatched.is_empty() {
+            *since_ms = None;
+            return;
+        }
+
+        let Outcome {
+            lost, unmatched, ..
+        } = outcome;
+        lost.retain(|part| !unmatched.iter().any(|range| overlaps(range, part)));
+
+        let waited_ms = now_ms - *since_ms.get_or_insert(now_ms);
+        if (0..SOURCE_WAIT_MS).contains(&waited_ms) {
+            outcome.is_waiting = true;
+        } else {
+            lost.append(unmatched);
+        }
     }
 }
 
@@ -245,18 +260,23 @@ impl Partition {
     /// rewritten when all of its lost offsets are accepted. The permission ends with the damage, or
     /// with the process.
     pub fn accept_loss(&self, offsets: Range<i64>) {
-        self.repair
-            .accepted_by_operator
-            .lock()
-            .push(offsets.clone());
-        self.repair.accepted.lock().push(offsets);
+        self.accept(AcceptedLoss {
+            offsets,
+            is_by_operator: true,
+        });
+    }
+
+    fn accept(&self, loss: AcceptedLoss) {
+        // All offsets are searched again before they are dropped.
+        *self.repair.searched.lock() = Default::default();
+        self.repair.accepted.lock().push(loss);
         self.repair_if_damaged();
     }
 
     /// Starts the next round at once. Called when the role of the replica or the ISR has changed.
     pub(crate) fn repair_if_damaged(&self) {
         let log = self.log();
-        if !log.damaged_ranges().is_empty() || log.suspected_gaps().is_some() {
+        if !log.damaged_ranges().is_empty() || !log.suspected_gaps().is_empty() {
             self.repair.retry.notify_one();
             self.cluster.damage_found.notify_one();
         }
@@ -283,7 +303,7 @@ impl Partition {
 
     fn needs_repair(&self) -> bool {
         let log = self.log();
-        let has_work = log.suspected_gaps().is_some() || !log.segments_to_repair().is_empty();
+        let has_work = !log.suspected_gaps().is_empty() || !log.segments_to_repair().is_empty();
         has_work && !log.is_closed() && !log.is_offline()
     }
 
@@ -365,11 +385,10 @@ impl Partition {
         let replicas = self.other_replicas(state);
         let consistent_end = self.consistent_end(state, &log);
         let accepted = self.repair.accepted.lock().clone();
-        let progress = self.repair.take_progress(ProgressVersion {
-            partition_epoch: state.partition_epoch,
-            accepted_losses: accepted.len(),
-        });
-        let accepted_by_operator = self.repair.accepted_by_operator.lock().clone();
+        let searched = match std::mem::take(&mut *self.repair.searched.lock()) {
+            (partition_epoch, searched) if partition_epoch == state.partition_epoch => searched,
+            _ => Vec::new(),
+        };
 
         let mut round = Round {
             log: &log,
@@ -377,15 +396,13 @@ impl Partition {
                 log: &log,
                 replicas,
                 consistent_end,
-                high_watermark_min: None,
+                searched,
                 fetch,
             },
-            accepted: &accepted,
-            accepted_by_operator,
+            accepted,
             counts: &self.cluster.repair_counts,
             now_ms: self.cluster.wall_ms(),
-            progress,
-            unconfirmed: LatestValues::default(),
+            outcome: Outcome::default(),
         };
 
         // Leave the ISR before the long part of the round, if a whole segment must be fetched.
@@ -393,10 +410,18 @@ impl Partition {
         self.repair.has_source.store(has_source, Ordering::Release);
         self.report_completeness();
 
-        let mut outcome = round.run();
+        round.run();
 
-        self.repair.end_round(&log, round.progress, &mut outcome);
-        self.accept_unsynced_losses(state, &mut round.sources, &mut outcome);
+        let Round {
+            mut outcome,
+            mut sources,
+            ..
+        } = round;
+        *self.repair.searched.lock() = (state.partition_epoch, sources.searched.clone());
+        self.repair.end_round(&log, &mut outcome);
+        self.accept_unsynced_losses(state, &mut sources, &mut outcome);
+        self.repair
+            .classify_unmatched(&mut outcome, self.cluster.wall_ms());
         self.publish_outcome(outcome);
     }
 
@@ -475,12 +500,7 @@ impl Partition {
         // choose different markers, so only the leader drops the range, and the followers copy the
         // result.
         let is_follower = state.leader != self.cluster.node_id;
-        let has_transactions = || {
-            log.active_producers()
-                .iter()
-                .any(ProducerSummary::is_transactional)
-        };
-        if is_follower && has_transactions() {
+        if is_follower && log.has_transactional_producers() {
             return;
         }
 
@@ -489,7 +509,7 @@ impl Partition {
             // A loss that was accepted before this round is reported: other damage in its segment,
             // or a failure, has prevented the rewrite.
             let is_acceptable = is_unsynced(&offsets)
-                && !already_accepted.contains(&offsets)
+                && !already_accepted.iter().any(|loss| loss.offsets == offsets)
                 && !sources.may_have_rejected_copy(&offsets);
             if !is_acceptable {
                 outcome.lost.push(offsets);
@@ -502,8 +522,10 @@ impl Partition {
                 ?offsets,
                 "dropping unsynced records that no replica has"
             );
-            self.repair.accepted.lock().push(offsets);
-            self.repair_if_damaged();
+            self.accept(AcceptedLoss {
+                offsets,
+                is_by_operator: false,
+            });
         }
     }
 }
@@ -580,9 +602,10 @@ impl Repairs {
         loop {
             let damage_before = partition.log().damaged_ranges();
             partition.report_completeness();
-            if let Some(state) = partition.state() {
-                self.round(&partition, state).await;
-            }
+            let fetched_bytes = match partition.state() {
+                Some(state) => self.round(&partition, state).await,
+                None => 0,
+            };
             partition.report_completeness();
 
             if !partition.needs_repair() {
@@ -593,10 +616,13 @@ impl Repairs {
             // If the damage has changed, the next round may end differently, so it follows
             // promptly.
             let needs_slow_retry = partition.repair.last_round.lock().needs_slow_retry();
-            let delay = if needs_slow_retry && partition.log().damaged_ranges() == damage_before {
-                SLOW_RETRY
-            } else {
+            let throttle = Duration::from_millis(fetched_bytes / RETRY_BYTES_PER_MS);
+            let delay = if partition.log().damaged_ranges() != damage_before {
                 backoff.next_delay()
+            } else if needs_slow_retry {
+                SLOW_RETRY.max(throttle)
+            } else {
+                backoff.next_delay().max(throttle)
             };
             let _ = tokio::time::timeout(delay, partition.repair.retry.notified()).await;
         }
@@ -604,7 +630,8 @@ impl Repairs {
 
     /// Runs a round on a blocking thread. The round passes its Fetch requests to this task, which
     /// sends them. If this future is dropped, the remaining requests fail, and the round ends.
-    async fn round(&self, partition: &Arc<Partition>, state: Arc<image::Partition>) {
+    /// Returns the size of the responses in bytes.
+    async fn round(&self, partition: &Arc<Partition>, state: Arc<image::Partition>) -> u64 {
         let _permit = self.rounds.acquire().await;
 
         let (sender, requests) = mpsc::unbounded_channel();
@@ -616,22 +643,26 @@ impl Repairs {
             });
         });
 
-        self.send_fetches(partition, leader_epoch, requests).await;
+        let fetched_bytes = self.send_fetches(partition, leader_epoch, requests).await;
 
         if let Err(error) = round.await
             && error.is_panic()
         {
             std::panic::resume_unwind(error.into_panic());
         }
+        fetched_bytes
     }
 
     /// Sends the Fetch requests of a round and passes the responses back, until the round ends.
+    /// Returns their size in bytes.
     async fn send_fetches(
         &self,
         partition: &Partition,
         leader_epoch: i32,
         mut requests: mpsc::UnboundedReceiver<RoundFetch>,
-    ) {
+    ) -> u64 {
+        let mut fetched_bytes = 0;
+
         // The entry of a broker becomes `None` when it fails, so that it is not contacted again in
         // this round.
         let mut clients: HashMap<i32, Option<Arc<dyn Leader>>> = HashMap::new();
@@ -652,11 +683,14 @@ impl Repairs {
                 None => Response::Unavailable,
             };
 
-            if matches!(response, Response::Unavailable) {
-                *client = None;
+            match &response {
+                Response::Records { records, .. } => fetched_bytes += records.len() as u64,
+                Response::Missing { .. } => {}
+                Response::Unavailable => *client = None,
             }
             drop(respond.send(response));
         }
+        fetched_bytes
     }
 
     /// Returns a client for a broker, or `None` if it is fenced or lacks the inter-broker listener.

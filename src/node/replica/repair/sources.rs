@@ -6,35 +6,27 @@
 //! epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted if its
 //! epoch matches the local leader epoch cache.
 //!
-//! That cache can be damaged or incomplete, too. A batch with an unexpected epoch is therefore
-//! accepted with one of three other proofs:
-//!
-//! - It is committed on an in-sync replica, at an offset where the local log cannot have diverged.
-//! - A later batch of the same replica has the expected epoch. Two logs are equal before such a
-//!   *shared* batch.
-//! - The damaged local bytes still contain its header.
+//! That cache can be damaged or incomplete, too. A batch with an unexpected epoch is therefore also
+//! accepted where both logs are known to be equal: it is committed and both replicas are in sync,
+//! or the next intact batch has the same epoch on both.
 //!
 //! `Sources::find` is the entry point. It fetches from each replica in turn (`find_on`), takes the
 //! batches of the response as long as their offsets and epochs pass these checks
 //! (`accept_batches`), and returns the best result.
 
-use std::fs::File;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 
 use bytes::Bytes;
 use ottla_storage::Log;
-use ottla_storage::batch::{AnyBatch, BatchHeader, HEADER_BYTES};
+use ottla_storage::batch::AnyBatch;
 use ottla_storage::batch_iter::DamagedRange;
-use ottla_storage::names::FileKind;
 
 /// The `floor` with which [`Sources::find`] accepts a batch wherever it starts.
 pub(super) const NO_FLOOR: i64 = i64::MIN;
 
-/// Maximum number of requests in the search for a batch that both logs have.
-const SHARED_BATCH_FETCHES_MAX: usize = 16;
-/// Number of those requests after which the search skips to the end of the damaged range.
-const FETCHES_IN_RANGE_MAX: usize = 4;
+/// Maximum number of steps of one search for the end of missing offsets. A replica that does not
+/// report the end of its damage needs one for each offset. The next round continues the search.
+pub(super) const SEARCH_STEPS_MAX: usize = 10_000;
 
 /// Another replica of the partition.
 #[derive(Clone, Copy, Debug)]
@@ -66,9 +58,8 @@ pub(super) struct Sources<'a> {
     /// Offset below which the local log is the same as the leader's. `None` if this replica is
     /// outside the ISR, because it may then have diverged anywhere.
     pub consistent_end: Option<i64>,
-    /// If set, a replica outside the ISR is used only if its high watermark has reached this
-    /// offset. Otherwise, it may have records whose tombstones it has not received.
-    pub high_watermark_min: Option<i64>,
+    /// Offsets that an unfinished search has found missing on all replicas.
+    pub searched: Vec<Range<i64>>,
     /// Fetches from a broker at an offset.
     pub fetch: &'a mut dyn FnMut(i32, i64) -> Response,
 }
@@ -117,27 +108,7 @@ struct Fallbacks {
     must_wait: bool,
 }
 
-/// What is known about one replica when the epochs of its batches are checked.
-struct EpochEvidence {
-    /// End of the requested offsets.
-    range_end: i64,
-    /// Whether the replica is in sync, and has committed all requested offsets.
-    is_range_committed: bool,
-    /// Offset below which its batches belong to the local log, whatever their epoch.
-    shared_end: Option<i64>,
-}
-
-/// Result of the check of the leader epoch of a fetched batch.
-enum EpochCheck {
-    /// The local leader epoch cache does not contradict the batch.
-    Expected,
-    /// The epoch is unexpected, but there is another proof that the batch belongs to the local log.
-    Proven,
-    /// The epoch is unexpected, and there is no such proof.
-    Unproven,
-}
-
-/// A replica has stopped responding during the search for a shared batch.
+/// A replica has stopped responding.
 struct NoResponse;
 
 impl Sources<'_> {
@@ -204,8 +175,35 @@ impl Sources<'_> {
         }
     }
 
+    /// Returns the first of `offsets` that a replica has, or their end. Skips only offsets that all
+    /// replicas have reported as missing. Returns `None` if a later round must continue the search.
+    pub fn first_available(&mut self, offsets: Range<i64>) -> Option<i64> {
+        let earlier_searches = self
+            .searched
+            .iter()
+            .filter(|range| range.contains(&offsets.start));
+        let mut offset = earlier_searches.fold(offsets.start, |end, range| end.max(range.end));
+
+        for _ in 0..SEARCH_STEPS_MAX {
+            // Retention continues during the search.
+            offset = offset.max(self.log.local_start_offset());
+            if offset >= offsets.end {
+                return Some(offsets.end);
+            }
+
+            match self.find(offset..offsets.end, NO_FLOOR, Local::Damaged) {
+                Found::Unavailable => return None,
+                Found::Batches(_) => return Some(offset),
+                Found::Missing { next_offset } => offset = next_offset,
+            }
+        }
+
+        self.searched.push(offsets.start..offset);
+        None
+    }
+
     /// Like [`Self::find`], for one replica.
-    fn find_on(&mut self, source: Source, offsets: &Range<i64>, floor: i64) -> Found {
+    pub fn find_on(&mut self, source: Source, offsets: &Range<i64>, floor: i64) -> Found {
         let (records, high_watermark) = match (self.fetch)(source.broker_id, offsets.start) {
             Response::Records {
                 records,
@@ -220,27 +218,15 @@ impl Sources<'_> {
             Response::Unavailable => return Found::Unavailable,
         };
 
-        // Without records, the offset is the log end of that replica. An outdated replica must not
-        // be used. Neither can supply any of `offsets`.
-        let is_outdated = !source.is_in_sync
-            && self
-                .high_watermark_min
-                .is_some_and(|min| high_watermark < min);
-        if records.is_empty() || is_outdated {
+        // Without records, the offset is the log end of that replica.
+        if records.is_empty() {
             return Found::Missing {
                 next_offset: offsets.end,
             };
         }
 
-        let Ok(shared_end) = self.shared_end(source, &records, high_watermark, offsets.end) else {
-            return Found::Unavailable;
-        };
-        let evidence = EpochEvidence {
-            range_end: offsets.end,
-            is_range_committed: source.is_in_sync && offsets.end <= high_watermark,
-            shared_end,
-        };
-        self.accept_batches(source, records, &evidence, offsets, floor)
+        let committed_end = source.is_in_sync.then_some(high_watermark);
+        self.accept_batches(source, records, committed_end, offsets, floor)
     }
 
     /// Returns the batches at the start of a response that belong to the local log. Each batch is
@@ -248,11 +234,12 @@ impl Sources<'_> {
     ///
     /// The result ends before the first batch that fails a check. The caller's next search starts
     /// there, so only a failure of the first batch must decide between `Missing` and `Unavailable`.
+    /// `committed_end` is the high watermark of the source if it is in sync.
     fn accept_batches(
-        &self,
+        &mut self,
         source: Source,
         mut records: Bytes,
-        evidence: &EpochEvidence,
+        committed_end: Option<i64>,
         offsets: &Range<i64>,
         floor: i64,
     ) -> Found {
@@ -260,6 +247,9 @@ impl Sources<'_> {
             next_offset: offsets.start,
             ..Batches::default()
         };
+
+        // The offset below which both logs are known to be equal.
+        let mut shared_end = committed_end.min(self.consistent_end);
 
         while copy.next_offset < offsets.end {
             let Some((batch, bytes)) = split_valid_batch(&mut records) else {
@@ -270,23 +260,36 @@ impl Sources<'_> {
                 break;
             }
 
+            // A batch after a committed range only shows that the range is an offset gap, so its
+            // epoch is not compared. A follower may be unable to fetch that epoch before this
+            // repair ends.
+            let ends_committed_gap =
+                first_offset >= offsets.end && committed_end >= Some(offsets.end);
             let is_first = copy.batches.is_empty();
-            match self.check_epoch(&batch, &bytes, first_offset, evidence) {
-                EpochCheck::Expected => {}
-                EpochCheck::Proven if is_first || copy.has_other_epoch => {
-                    copy.has_other_epoch = true;
+
+            if !ends_committed_gap && !self.has_expected_epoch(&batch) {
+                let batch_end = Some(batch.next_offset().min(offsets.end));
+                if is_first && shared_end < batch_end {
+                    let Ok(end) = self.shared_end_after(source, &batch) else {
+                        return Found::Unavailable;
+                    };
+                    shared_end = end;
                 }
-                // The batches so far have the expected epoch. They are returned separately, because
-                // `find` prefers such batches.
-                EpochCheck::Proven => break,
-                // An in-sync replica soon commits the batch, which is a proof, or truncates it.
-                EpochCheck::Unproven if is_first && source.is_in_sync => return Found::Unavailable,
-                // The replica has diverged: it has other records at the offsets of this batch.
-                EpochCheck::Unproven if is_first && first_offset <= offsets.start => {
+
+                // Batches with the expected epoch are returned separately, because `find` prefers
+                // them.
+                if shared_end >= batch_end && (is_first || copy.has_other_epoch) {
+                    copy.has_other_epoch = true;
+                } else if is_first && source.is_in_sync {
+                    // The replica soon commits the batch, which is a proof, or truncates it.
+                    return Found::Unavailable;
+                } else if is_first && first_offset <= offsets.start {
+                    // The replica has diverged: it has other records at the offsets of this batch.
                     let next_offset = batch.next_offset();
                     return Found::Missing { next_offset };
+                } else {
+                    break;
                 }
-                EpochCheck::Unproven => break,
             }
 
             let follows_gap = first_offset > copy.next_offset;
@@ -309,116 +312,40 @@ impl Sources<'_> {
         found_or_missing(copy, offsets)
     }
 
-    /// Compares the epoch of a batch with the local leader epoch cache, and looks for another proof
-    /// if they differ.
-    fn check_epoch(
-        &self,
+    /// Returns whether the local leader epoch cache agrees with a batch. Messages of magic 0 and 1
+    /// have no epoch.
+    fn has_expected_epoch(&self, batch: &AnyBatch) -> bool {
+        match batch {
+            AnyBatch::Current(header) => {
+                self.log.expected_epoch(header.base_offset) == header.leader_epoch
+            }
+            AnyBatch::Legacy(_) => true,
+        }
+    }
+
+    /// Fetches the first batch after `batch` that is intact in the local log. Returns its offset if
+    /// it has the same epoch on `source`, because both logs are then equal before it (KIP-101).
+    fn shared_end_after(
+        &mut self,
+        source: Source,
         batch: &AnyBatch,
-        bytes: &[u8],
-        first_offset: i64,
-        evidence: &EpochEvidence,
-    ) -> EpochCheck {
-        // A batch after a committed range is not copied. It only shows that the range is an offset
-        // gap, so its epoch is not compared: a follower may be unable to fetch that epoch before
-        // this repair ends, and would then wait forever.
-        if evidence.is_range_committed && first_offset >= evidence.range_end {
-            return EpochCheck::Expected;
-        }
-
-        let has_epoch = matches!(batch, AnyBatch::Current(_));
-        if !has_epoch || self.log.expected_epoch(first_offset) == batch.leader_epoch() {
-            return EpochCheck::Expected;
-        }
-
-        let end_in_range = batch.next_offset().min(evidence.range_end);
-        let is_shared = evidence.shared_end.is_some_and(|end| end_in_range <= end);
-        if is_shared || has_header(self.log, bytes, first_offset) {
-            EpochCheck::Proven
-        } else {
-            EpochCheck::Unproven
-        }
-    }
-
-    /// Returns the offset below which the batches of `source` belong to the local log, whatever
-    /// their epoch, or `None` if there is no proof for any offset.
-    fn shared_end(
-        &mut self,
-        source: Source,
-        records: &Bytes,
-        high_watermark: i64,
-        range_end: i64,
     ) -> Result<Option<i64>, NoResponse> {
-        // A batch that is committed on an in-sync replica is the leader's, and so is the local one
-        // below `consistent_end`.
-        let committed_end = match self.consistent_end {
-            Some(consistent_end) if source.is_in_sync => Some(high_watermark.min(consistent_end)),
-            _ => None,
+        let mut offset = batch.next_offset();
+        for range in self.log.damaged_ranges().iter() {
+            if offsets_of(range).contains(&offset) {
+                offset = range.next_offset;
+            }
+        }
+
+        let next = match (self.fetch)(source.broker_id, offset) {
+            Response::Records { mut records, .. } => split_valid_batch(&mut records),
+            Response::Missing { .. } => None,
+            Response::Unavailable => return Err(NoResponse),
         };
-
-        // If that covers the whole range, the fetches of a search are not needed.
-        if committed_end.is_some_and(|end| range_end <= end) {
-            return Ok(committed_end);
-        }
-
-        let shared_offset = self.find_shared_batch(source, records.clone(), range_end)?;
-        Ok(shared_offset.max(committed_end))
-    }
-
-    /// Returns the offset of the first batch of `source` that has the locally expected epoch, if
-    /// the search finds one. The two logs are equal before it.
-    ///
-    /// Usually this is the first batch of `records`. But recovery may have had to guess where an
-    /// epoch starts in a damaged range. The right batches then have an unexpected epoch, and the
-    /// search fetches further ones, up to the first batch after `range_end`.
-    fn find_shared_batch(
-        &mut self,
-        source: Source,
-        mut records: Bytes,
-        range_end: i64,
-    ) -> Result<Option<i64>, NoResponse> {
-        // The offset of the next fetch, if the latest response shows one.
-        let mut continue_at = None;
-        let mut fetches = 0;
-
-        loop {
-            while let Some((AnyBatch::Current(batch), _)) = split_valid_batch(&mut records) {
-                let is_shared = batch.base_offset < self.log.log_end_offset()
-                    && self.log.expected_epoch(batch.base_offset) == batch.leader_epoch;
-                if is_shared {
-                    return Ok(Some(batch.base_offset));
-                }
-                // The local epoch after the damaged range is certain. If even that differs, the
-                // replica has diverged.
-                if batch.base_offset >= range_end {
-                    return Ok(None);
-                }
-                continue_at = Some(batch.next_offset());
-            }
-
-            let Some(mut offset) = continue_at else {
-                return Ok(None);
-            };
-            // A long search skips to the end of the range, where the epoch is certain.
-            if fetches == FETCHES_IN_RANGE_MAX {
-                offset = offset.max(range_end);
-            }
-            let has_local_epoch = offset < self.log.log_end_offset();
-            if !has_local_epoch || fetches == SHARED_BATCH_FETCHES_MAX {
-                return Ok(None);
-            }
-
-            fetches += 1;
-            match (self.fetch)(source.broker_id, offset) {
-                Response::Records {
-                    records: fetched, ..
-                } => {
-                    records = fetched;
-                    continue_at = None;
-                }
-                Response::Missing { next_offset } => continue_at = next_offset,
-                Response::Unavailable => return Err(NoResponse),
-            }
-        }
+        let is_shared = next.is_some_and(|(next, _)| {
+            next.last_offset() < self.log.log_end_offset() && self.has_expected_epoch(&next)
+        });
+        Ok(is_shared.then_some(offset))
     }
 
     /// Returns whether a replica may have a batch at the start of `lost` that `find` has rejected
@@ -439,24 +366,6 @@ impl Sources<'_> {
         }
         false
     }
-
-    /// Returns whether this replica is outside the ISR, and lacks committed records of the first
-    /// source. False if that source does not report its high watermark.
-    pub fn is_catching_up(&mut self) -> bool {
-        let is_in_isr = self.consistent_end.is_some();
-        if is_in_isr {
-            return false;
-        }
-        let Some(source) = self.replicas.first() else {
-            return false;
-        };
-
-        let log_end = self.log.log_end_offset();
-        match (self.fetch)(source.broker_id, log_end) {
-            Response::Records { high_watermark, .. } => high_watermark > log_end,
-            Response::Missing { .. } | Response::Unavailable => false,
-        }
-    }
 }
 
 impl Batches {
@@ -473,14 +382,13 @@ impl Batches {
             return false;
         }
 
-        // Only a batch without records, which stands for dropped offsets, may overlap earlier
-        // offsets. The round trims it.
+        // Only a batch that replaces lost records may overlap earlier offsets. The round trims it.
         let lowest_offset = if self.batches.is_empty() {
             floor
         } else {
             self.next_offset
         };
-        if first_offset < lowest_offset && record_count(batch, first_offset) > 0 {
+        if first_offset < lowest_offset && !batch.replaces_lost_records() {
             return false;
         }
 
@@ -502,51 +410,10 @@ impl Batches {
     /// Adds a batch that has passed all checks.
     fn push(&mut self, batch: AnyBatch, bytes: Bytes, first_offset: i64) {
         let follows_gap = first_offset > self.next_offset;
-        let lacks_records = record_count(&batch, first_offset) < batch.next_offset() - first_offset;
-        self.is_compacted |= follows_gap || lacks_records;
+        self.is_compacted |= follows_gap || batch.is_compacted();
 
         self.next_offset = batch.next_offset();
         self.batches.push((batch, bytes));
-    }
-}
-
-/// Returns whether a damaged range of the log contains the header of `batch`, which starts at
-/// `offset`. The header has the leader epoch and the checksum, so this is the batch that was
-/// damaged. Blocks.
-fn has_header(log: &Log, batch: &[u8], offset: i64) -> bool {
-    let damaged_ranges = log.damaged_ranges();
-    let Some(range) = damaged_ranges
-        .iter()
-        .find(|range| offsets_of(range).contains(&offset))
-    else {
-        return false;
-    };
-
-    let path = log.path().join(FileKind::Log.file_name(range.segment_base));
-    let Ok(file) = File::open(path) else {
-        return false;
-    };
-
-    // Follow the lengths in the headers from the start of the range, as far as they can be parsed.
-    let mut position = range.position;
-    let mut bytes = [0; HEADER_BYTES];
-    while position < range.end
-        && file.read_exact_at(&mut bytes, position).is_ok()
-        && let Ok(header) = BatchHeader::parse(&bytes)
-    {
-        if header.base_offset >= offset {
-            return batch.starts_with(&bytes);
-        }
-        position += header.size_bytes() as u64;
-    }
-    false
-}
-
-/// Returns the number of records of a batch. A legacy message counts one for each of its offsets.
-fn record_count(batch: &AnyBatch, first_offset: i64) -> i64 {
-    match batch {
-        AnyBatch::Current(header) => i64::from(header.record_count),
-        AnyBatch::Legacy(_) => batch.next_offset() - first_offset,
     }
 }
 

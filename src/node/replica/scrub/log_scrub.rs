@@ -31,16 +31,9 @@ pub(super) struct LogScrub {
     transactions: Transactions,
     /// The previous segment, if `transactions` is reliable up to its end.
     transactions_valid_after: Option<SegmentExtent>,
-    /// The offset gaps so far. The repair gets them at the end, so that it searches the log only
-    /// once.
-    gaps: Option<GapStarts>,
-}
-
-/// The offsets at which the first and the last offset gap of a log start.
-#[derive(Clone, Copy)]
-struct GapStarts {
-    first: i64,
-    last: i64,
+    /// The last offset gap so far. The repair gets only this one, because a later gap would be a
+    /// sign of compaction.
+    last_gap: Option<Range<i64>>,
 }
 
 /// What has happened to a segment since its extent was taken.
@@ -74,7 +67,7 @@ impl LogScrub {
             log,
             transactions: Transactions::default(),
             transactions_valid_after: None,
-            gaps: None,
+            last_gap: None,
         }
     }
 
@@ -130,10 +123,13 @@ impl LogScrub {
         // Advance by at least one offset, so that the scrub ends even if the extent is empty.
         self.next_offset = extent.offsets.end.max(self.next_offset + 1);
 
-        self.record_gap(&findings);
+        let is_gap = |finding: &&Finding| finding.kind == FindingKind::OffsetGap;
+        if let Some(gap) = findings.iter().rfind(is_gap) {
+            self.last_gap = Some(gap.offsets.clone());
+        }
         let is_complete = self.next_offset().is_none();
-        if is_complete {
-            self.report_gaps();
+        if is_complete && let Some(gap) = self.last_gap.take() {
+            self.log.suspect_offset_gap(gap);
         }
         Ok(findings)
     }
@@ -233,26 +229,6 @@ impl LogScrub {
             offsets,
         }
     }
-
-    /// Remembers the offset gap among the findings of a segment, if there is one.
-    fn record_gap(&mut self, findings: &[Finding]) {
-        let is_gap = |finding: &&Finding| finding.kind == FindingKind::OffsetGap;
-        let Some(gap) = findings.iter().find(is_gap) else {
-            return;
-        };
-
-        let last = gap.offsets.start;
-        let first = self.gaps.map_or(last, |gaps| gaps.first);
-        self.gaps = Some(GapStarts { first, last });
-    }
-
-    /// Passes the first and the last gap of the log to the repair.
-    fn report_gaps(&mut self) {
-        if let Some(gaps) = self.gaps.take() {
-            self.log.suspect_offset_gap(gaps.first);
-            self.log.suspect_offset_gap(gaps.last);
-        }
-    }
 }
 
 fn is_deleted(log: &Log, extent: &SegmentExtent) -> bool {
@@ -318,7 +294,7 @@ fn damaged_offsets(log: &Log, base: i64) -> Option<Range<i64>> {
 /// Requests the repair of a finding in the segment at `base`, which has no damaged range.
 fn request_repair(log: &Log, base: i64, finding: &Finding) {
     match finding.kind {
-        // `report_gaps` handles these after the last segment.
+        // The last gap is reported after the last segment.
         FindingKind::OffsetGap => {}
         // The checksum does not cover the leader epoch, so take these batches from another replica.
         FindingKind::LeaderEpoch => log.request_rewrite(finding.offsets.clone()),

@@ -378,10 +378,10 @@ fn offset_gaps_are_only_suspected() {
     (0..12).for_each(|index| fixture.append_at(10 * index, -1, 0, 50));
 
     let findings = fixture.scrub();
-    let [(_, first), .., (_, last)] = &findings[..] else {
+    let [_, .., (_, last)] = &findings[..] else {
         panic!("{findings:?}")
     };
-    assert_eq!(fixture.log.suspected_gaps(), Some(first.start..=last.start));
+    assert_eq!(fixture.log.suspected_gaps(), std::slice::from_ref(last));
     assert_eq!(fixture.log.segments_to_repair(), []);
 }
 

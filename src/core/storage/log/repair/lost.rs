@@ -21,8 +21,8 @@ use crate::batch::control::{ControlRecord, EndTxn, control_batch};
 use crate::batch::{AnyBatch, BatchHeader, BatchOptions};
 use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::error::{CleanError, StorageError};
-use crate::log::ProducerSummary;
 use crate::log::read::aborted_txns;
+use crate::log::{Log, ProducerSummary};
 use crate::producer_state::{Marker, ProducerEntry};
 use crate::reads::Blocking;
 use crate::segment::index_of;
@@ -35,6 +35,28 @@ struct LostMarker {
     record: ControlRecord,
     /// Offset of the original marker, if a transaction index has it.
     offset: Option<i64>,
+}
+
+impl Log {
+    /// Returns whether the replacement for lost records may need transaction markers.
+    pub fn has_transactional_producers(&self) -> bool {
+        self.active_producers()
+            .iter()
+            .any(ProducerSummary::is_transactional)
+    }
+
+    /// Returns whether the last batch replaces lost records. Blocks.
+    pub fn ends_with_lost_records(&self) -> crate::error::Result<bool> {
+        let segments = self.segments();
+        let offset = self.log_end_offset() - 1;
+        let Some(segment) = segments.get(index_of(&segments, offset)) else {
+            return Ok(false);
+        };
+
+        let size = segment.size_bytes();
+        let last = segment.find(offset, size, &self.damage.ranges(), Blocking::Allowed)?;
+        Ok(last.is_some_and(|last| last.batch.replaces_lost_records()))
+    }
 }
 
 impl Rewrite<'_> {
@@ -52,11 +74,8 @@ impl Rewrite<'_> {
         // state of the rewrite, and so gets no marker. That can only matter if the partition has
         // transactional producers.
         let is_earlier = |range: &DamagedRange| range.segment_base < self.offsets.start;
-        let may_miss_transactions = log.damaged_ranges().iter().any(is_earlier)
-            && log
-                .active_producers()
-                .iter()
-                .any(ProducerSummary::is_transactional);
+        let may_miss_transactions =
+            log.damaged_ranges().iter().any(is_earlier) && log.has_transactional_producers();
 
         let size_before_bytes = self.size_bytes;
         let mut next_offset = offsets.start;

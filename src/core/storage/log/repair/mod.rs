@@ -204,8 +204,8 @@ impl Log {
     }
 
     /// Marks the segment that contains `offsets.start` for a repair, although it is readable. The
-    /// repair rebuilds its indexes, and takes `offsets` from another replica. An empty range takes
-    /// all batches from this log.
+    /// repair rebuilds its indexes, and takes `offsets` from another replica, also those in later
+    /// segments. An empty range takes all batches from this log.
     pub fn request_rewrite(&self, offsets: Range<i64>) {
         let segments = self.segments.load();
         if let Some(segment) = segments.get(index_of(&segments, offsets.start)) {
@@ -411,17 +411,32 @@ impl Rewrite<'_> {
         let log = self.log;
         let mut offset = offsets.start;
         while offset < offsets.end {
-            let options = BatchOptions {
-                base_offset: offset,
-                leader_epoch: log.expected_epoch(offset),
-                ..BatchOptions::default()
-            };
+            let leader_epoch = log.expected_epoch(offset);
             // End the batch with its epoch if that ends strictly inside the remaining offsets.
-            let end = match log.end_offset_for_epoch(options.leader_epoch) {
+            let end = match log.end_offset_for_epoch(leader_epoch) {
                 Some((_, epoch_end)) if (offset + 1..offsets.end).contains(&epoch_end) => epoch_end,
                 _ => offsets.end,
             };
 
+            self.append_empty_in_epoch(offset..end, leader_epoch)?;
+            offset = end;
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::append_empty`], for offsets of one leader epoch. Each segment gets its own
+    /// batch.
+    pub fn append_empty_in_epoch(&mut self, offsets: Range<i64>, leader_epoch: i32) -> Result<()> {
+        let mut offset = offsets.start;
+        while offset < offsets.end {
+            let next_segment = self.old.get(index_of(&self.old, offset) + 1);
+            let end = next_segment.map_or(offsets.end, |next| offsets.end.min(next.base_offset()));
+
+            let options = BatchOptions {
+                base_offset: offset,
+                leader_epoch,
+                ..BatchOptions::default()
+            };
             let last_offset_delta = i32::try_from(end - offset - 1).unwrap_or(i32::MAX);
             self.append_built(&BatchBuilder::empty(options, last_offset_delta))?;
             offset = end;
@@ -507,7 +522,14 @@ impl Rewrite<'_> {
         // A larger size is the sign of a filled offset gap, unless different compaction explains
         // it.
         let has_filled_gap = self.size_bytes > old_bytes && !is_compacted_differently;
-        let is_state_outdated = log.damage.was_skipped() || self.has_new_abort() || has_filled_gap;
+        let has_requested_batches = self.old.iter().any(|segment| {
+            let requested = segment.integrity().requested_rewrite();
+            requested.is_some_and(|offsets| !offsets.is_empty())
+        });
+        let is_state_outdated = log.damage.was_skipped()
+            || self.has_new_abort()
+            || has_filled_gap
+            || has_requested_batches;
         if is_state_outdated || is_compacted_differently {
             self.replay_later_segments(ReplayReasons {
                 is_state_outdated,

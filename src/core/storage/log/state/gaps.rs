@@ -8,17 +8,13 @@
 //! - *Uncompared*: startup has found it in a tiered log, and remote storage may have its records.
 //!   It becomes suspected only after that comparison.
 
-use std::ops::{Range, RangeInclusive};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::ops::Range;
 
 use parking_lot::Mutex;
 
 pub(crate) struct Gaps {
-    /// The lowest and the highest start of a suspected gap.
-    suspected: Mutex<Option<RangeInclusive<i64>>>,
-    /// Whether startup has found a gap between two segments that the repair has not examined yet. A
-    /// whole segment may be missing there, which can keep the replica out of the ISR.
-    has_gap_between_segments: AtomicBool,
+    /// In ascending order.
+    suspected: Mutex<Vec<Range<i64>>>,
     /// The gaps that are not compared with remote storage yet.
     uncompared: Mutex<Vec<Range<i64>>>,
     /// Whether the log ended before its checkpointed recovery point at startup.
@@ -29,7 +25,6 @@ impl Gaps {
     pub fn new(has_lost_end: bool) -> Self {
         Self {
             suspected: Mutex::default(),
-            has_gap_between_segments: AtomicBool::new(false),
             uncompared: Mutex::default(),
             has_lost_end,
         }
@@ -40,40 +35,19 @@ impl Gaps {
         self.has_lost_end
     }
 
-    pub fn suspected(&self) -> Option<RangeInclusive<i64>> {
+    pub fn suspected(&self) -> Vec<Range<i64>> {
         self.suspected.lock().clone()
     }
 
-    pub fn has_gap_between_segments(&self) -> bool {
-        self.has_gap_between_segments.load(Ordering::Acquire)
-    }
-
-    /// Adds the gap that starts at `offset` to the suspected ones.
-    pub fn suspect(&self, offset: i64) {
+    pub fn suspect(&self, gap: Range<i64>) {
         let mut suspected = self.suspected.lock();
-        *suspected = Some(match suspected.take() {
-            Some(starts) => offset.min(*starts.start())..=offset.max(*starts.end()),
-            None => offset..=offset,
-        });
+        if let Err(index) = suspected.binary_search_by_key(&gap.end, |known| known.end) {
+            suspected.insert(index, gap);
+        }
     }
 
-    /// Like [`Self::suspect`], for a gap that startup has found between two segments.
-    pub fn suspect_between_segments(&self, offset: i64) {
-        self.has_gap_between_segments.store(true, Ordering::Release);
-        self.suspect(offset);
-    }
-
-    /// Records that the repair has searched for the gaps in `examined`, an earlier result of
-    /// `suspected`.
-    ///
-    /// If the range has grown meanwhile, it stays for another search. `has_gap_between_segments` is
-    /// cleared in both cases: it covers only the time until the first search has ended.
-    pub fn clear_suspected(&self, examined: &RangeInclusive<i64>) {
-        self.has_gap_between_segments
-            .store(false, Ordering::Release);
-        self.suspected
-            .lock()
-            .take_if(|suspected| suspected == examined);
+    pub fn clear_suspected(&self, examined: &[Range<i64>]) {
+        self.suspected.lock().retain(|gap| !examined.contains(gap));
     }
 
     pub fn uncompared(&self) -> Vec<Range<i64>> {

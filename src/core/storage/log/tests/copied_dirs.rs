@@ -173,10 +173,7 @@ fn an_outdated_swap_file_does_not_replace_later_records() {
 fn an_offset_gap_without_checkpoints_is_served_and_only_suspected() {
     let dir = directory(&[(0, &[0, 1]), (5, &[5])]);
     let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
-    assert_eq!(
-        (offsets(&log), log.suspected_gaps()),
-        (vec![0, 1, 5], Some(2..=2))
-    );
+    assert_eq!((offsets(&log), gap_starts(&log)), (vec![0, 1, 5], vec![2]));
 }
 
 #[test]
@@ -327,9 +324,9 @@ fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_
         log.compare_gaps_with_remote(0).unwrap();
         if tiered_end > 2 {
             assert!(matches!(read(2), Err(ReadError::Tiered)));
-            assert_eq!((log.local_start_offset(), log.suspected_gaps()), (6, None));
+            assert_eq!((log.local_start_offset(), gap_starts(&log)), (6, vec![]));
         } else {
-            assert_eq!((read(2).unwrap(), log.suspected_gaps()), (6, Some(2..=2)));
+            assert_eq!((read(2).unwrap(), gap_starts(&log)), (6, vec![2]));
         }
         assert_eq!(
             (log.log_start_offset(), damaged_offsets(&log)),
@@ -353,11 +350,20 @@ fn a_log_start_offset_in_a_gap_does_not_count_as_a_remote_copy() {
     assert_eq!(log.local_start_offset(), 3);
 }
 
+fn gap_starts(log: &Log) -> Vec<i64> {
+    log.suspected_gaps().iter().map(|gap| gap.start).collect()
+}
+
 #[test]
-fn gaps_between_segments_before_a_sign_of_compaction_are_omitted() {
+fn an_offset_gap_is_a_sign_of_compaction_unless_it_is_suspected() {
     let dir = directory(&[(0, &[0]), (3, &[3, 5]), (8, &[8]), (10, &[10])]);
     let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
-    assert_eq!(log.gaps_between_segments(0).unwrap(), [9..10, 6..8]);
+    let compacted = || [1, 6, 10].map(|offset| log.is_compacted_from(offset).unwrap());
+    assert_eq!(log.suspected_gaps(), [1..3, 6..8, 9..10]);
+    assert_eq!(compacted(), [true, false, false]);
+
+    log.clear_suspected_gaps(&log.suspected_gaps());
+    assert_eq!(compacted(), [true, true, false]);
 }
 
 #[test]
@@ -456,8 +462,8 @@ fn a_lower_epoch_after_merged_segments_stays_and_the_gap_before_it_is_suspected(
     let dir = directory_with_epochs(&[(&[0, 1, 2, 3], 5), (&[2, 3], 5), (&[6, 7], 3)]);
     let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
     assert_eq!(
-        (offsets(&log), log.suspected_gaps()),
-        (vec![0, 1, 2, 3, 6, 7], Some(4..=4))
+        (offsets(&log), gap_starts(&log)),
+        (vec![0, 1, 2, 3, 6, 7], vec![4])
     );
 }
 
@@ -471,8 +477,8 @@ fn a_damaged_header_in_a_covered_segment_hides_no_later_batch() {
 
     let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
     assert_eq!(
-        (offsets(&log), log.suspected_gaps()),
-        (vec![0, 1, 2, 3, 5, 6, 7], Some(4..=4))
+        (offsets(&log), gap_starts(&log)),
+        (vec![0, 1, 2, 3, 5, 6, 7], vec![4])
     );
 }
 
@@ -489,8 +495,8 @@ fn overlapping_segments_are_loaded_on_a_full_disk() {
     let disk = Disk::with_faults(dir.path(), faults);
     let log = try_open(disk, &config(false), Checkpointed::NOTHING).unwrap();
     assert_eq!(
-        (offsets(&log), log.suspected_gaps()),
-        (vec![0, 1, 2, 3, 6], Some(4..=4))
+        (offsets(&log), gap_starts(&log)),
+        (vec![0, 1, 2, 3, 6], vec![4])
     );
 }
 
@@ -499,7 +505,7 @@ fn startup_examines_only_a_changed_list_of_segments() {
     let dir = directory(&[(0, &[0, 1]), (5, &[5])]);
     let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
     assert_eq!(log.segments_hash(), None);
-    log.clear_suspected_gaps(&(2..=2));
+    log.clear_suspected_gaps(&log.suspected_gaps());
     log.close().unwrap();
 
     let known = Checkpointed {
@@ -507,10 +513,7 @@ fn startup_examines_only_a_changed_list_of_segments() {
         segments_hash: log.segments_hash(),
         ..synced_to(6)
     };
-    assert_eq!(
-        open(dir.path(), &config(false), known).suspected_gaps(),
-        None
-    );
+    assert_eq!(open(dir.path(), &config(false), known).suspected_gaps(), []);
 
     fs::write(
         dir.path().join(FileKind::Log.file_name(1)),

@@ -234,34 +234,121 @@ fn one_intact_record_between_two_large_damaged_ranges_is_not_lost() {
     );
 }
 
+/// Returns compacted replicas. Broker 1 has removed offset 1, whose key is also at offset 8, and
+/// broker 0 has damage at the offsets 1 and 2.
+fn compacted_differently() -> Pair {
+    let pair = Pair::new("compact");
+    pair.append(0, 0..8);
+    pair.append(1, (0..8).filter(|offset| *offset != 1));
+    (0..2).for_each(|node| pair.append_batch(node, &keyed(8, [1])));
+
+    let size = keyed(0, [0]).len();
+    pair.damage(0, size..3 * size);
+    pair
+}
+
 #[test]
-fn a_compacted_replica_that_lacks_a_key_does_not_replace_the_log() {
-    // Compaction has removed offset 1 from the other replica, whose key is also at offset 8. It may
-    // also have lost offset 6.
-    for (has_lost_key, is_old) in [(false, true), (true, false), (true, true)] {
-        let pair = Pair::new("compact");
-        pair.append(0, 0..8);
-        pair.append(
-            1,
-            (0..8).filter(|offset| *offset != 1 && !(has_lost_key && *offset == 6)),
-        );
-        (0..2).for_each(|node| pair.append_batch(node, &keyed(8, [1])));
+fn a_copy_keeps_the_old_log_and_new_records_wherever_its_source_fails() {
+    for responses in 0.. {
+        let pair = compacted_differently();
+        let damaged = fs::read(pair.file(0, FileKind::Log, 0)).unwrap();
 
-        pair.nodes[0]
-            .clock
-            .advance(i64::from(is_old) * pair.log(0).config().delete_retention_ms);
-        let size = keyed(0, [0]).len();
-        pair.damage(0, size..3 * size);
+        // Both replicas append a record during each request.
+        let mut end = 9;
+        let requests = pair.repair_with(|response| {
+            (0..2).for_each(|node| pair.append(node, [end]));
+            end += 1;
+            if end - 9 <= responses {
+                response
+            } else {
+                Response::Unavailable
+            }
+        });
 
-        pair.repair();
-        if has_lost_key && is_old {
-            // A tombstone in the damaged range may have expired on the other replica.
-            assert_eq!(pair.lost(), [(1, 3)]);
-            pair.nodes[0].partition(0).accept_loss(1..3);
+        let has_failed = requests as i64 > responses;
+        if has_failed {
+            assert_eq!(fs::read(pair.file(0, FileKind::Log, 0)).unwrap(), damaged);
+            assert_eq!((pair.log(0).log_end_offset(), pair.lost()), (end, vec![]));
             pair.repair();
         }
-        assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8]);
+
+        assert_eq!(
+            pair.offsets(),
+            Vec::from_iter((0..end).filter(|offset| *offset != 1))
+        );
+        let quarantined = pair.log(0).disk().quarantined_files();
+        assert!(
+            quarantined
+                .iter()
+                .any(|file| fs::read(&file.path).unwrap() == damaged)
+        );
+        if !has_failed {
+            return;
+        }
     }
+}
+
+#[test]
+fn a_copy_changes_nothing_without_space() {
+    let mut pair = compacted_differently();
+    pair.restart(0, 100);
+    let files = |pair: &Pair| {
+        let segments = pair.log(0).segments();
+        let read = |base| fs::read(pair.file(0, FileKind::Log, base)).unwrap();
+        Vec::from_iter(segments.iter().map(|segment| read(segment.base_offset())))
+    };
+    let before = files(&pair);
+
+    pair.repair();
+    assert_eq!(files(&pair), before);
+    assert_eq!(
+        pair.nodes[0].partition(0).damage()[0].state,
+        DamageState::Waiting
+    );
+
+    pair.restart(0, 50 << 30);
+    pair.repair();
+    assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8]);
+}
+
+#[test]
+fn differently_compacted_replicas_are_mixed_only_by_an_operator() {
+    let pair = compacted_differently();
+    let size = keyed(0, [0]).len();
+    pair.damage(1, 3 * size..4 * size);
+
+    // The other replica gets time for its own repair.
+    for lost in [vec![], vec![(1, 3)]] {
+        pair.repair();
+        assert_eq!((pair.offsets(), pair.lost()), (vec![0], lost));
+        pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
+    }
+
+    pair.nodes[0].partition(0).accept_loss(1..3);
+    pair.repair();
+    assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8]);
+}
+
+#[test]
+fn a_slow_copy_is_discarded_if_its_source_was_compacted_meanwhile() {
+    let mut pair = compacted_differently();
+    pair.nodes[0].set_config("t", "delete.retention.ms", "0");
+
+    // The source removes offset 6 after the survey. It may have been the tombstone of offset 0.
+    let removed = keyed(6, [6]);
+    let mut is_surveyed = false;
+    pair.repair_with(|mut response| {
+        if let Response::Records { records, .. } = &mut response
+            && records.starts_with(&removed)
+            && std::mem::replace(&mut is_surveyed, true)
+        {
+            *records = records.slice(removed.len()..);
+        }
+        response
+    });
+
+    assert!(is_surveyed);
+    assert_eq!(pair.offsets(), [0]);
 }
 
 #[test]
@@ -346,8 +433,7 @@ fn first_segments_that_were_removed_from_a_full_disk_wait_for_space_or_a_trim() 
     pair.remove_segment(0, 0);
     pair.restart(0, 100);
 
-    let requests = pair.repair();
-    assert!(pair.repair() < requests, "the size of the records is known");
+    pair.repair();
     let waiting = Damage {
         offsets: 0..5,
         state: DamageState::Waiting,
@@ -365,7 +451,7 @@ fn first_segments_that_were_removed_from_a_full_disk_wait_for_space_or_a_trim() 
 #[test]
 fn a_suspected_gap_delays_only_the_remote_copy_of_its_segment() {
     let pair = Pair::filled();
-    pair.log(0).suspect_offset_gap(7);
+    pair.log(0).suspect_offset_gap(7..8);
     let verify = |offsets| pair.nodes[0].partition(0).verify_for_copy(offsets).is_ok();
     assert_eq!([0..5, 5..10, 10..15].map(verify), [true, false, true]);
 }
@@ -392,25 +478,28 @@ fn an_offset_gap_is_filled_only_if_all_later_ones_are() {
         let pair = Pair::new("delete");
         pair.append(0, without(&[2, 13]));
         pair.append(1, without(source_lacks));
-        pair.log(0).suspect_offset_gap(2);
-        pair.log(0).suspect_offset_gap(13);
 
-        pair.repair();
+        for gap in [13..14, 2..3] {
+            pair.log(0).suspect_offset_gap(gap);
+            pair.repair();
+        }
         assert_eq!(pair.offsets(), Vec::from_iter(without(remaining)));
         let rewritten = pair.nodes[0].manager.repair_counts().segments();
         assert_eq!(
             (rewritten, pair.log(0).suspected_gaps()),
-            (2 - remaining.len() as u64, None)
+            (2 - remaining.len() as u64, vec![])
         );
     }
 }
 
 #[test]
 fn an_offset_gap_before_a_compacted_batch_is_not_filled() {
-    // The batch has lost its second record, which may have been the tombstone for offset 2.
+    // Compaction has emptied the batch, which may have had the tombstone for offset 2.
     for (base, end) in [(3, 5), (12, 14)] {
-        let pair = Pair::new("compact");
+        let pair = Pair::new("delete");
         let options = BatchOptions {
+            producer_id: 1,
+            producer_epoch: 0,
             base_offset: base,
             leader_epoch: 0,
             ..BatchOptions::default()
@@ -421,7 +510,7 @@ fn an_offset_gap_before_a_compacted_batch_is_not_filled() {
         pair.append(0, (end..20).filter(|offset| *offset != 15));
         pair.append(1, 0..20);
         for offset in [2, 15] {
-            pair.log(0).suspect_offset_gap(offset);
+            pair.log(0).suspect_offset_gap(offset..offset + 1);
         }
 
         pair.repair();
@@ -433,7 +522,7 @@ fn an_offset_gap_before_a_compacted_batch_is_not_filled() {
 #[test]
 fn a_long_search_continues_in_the_next_round_and_reports_no_loss_before_its_end() {
     let pair = Pair::new("delete");
-    let end = round::SEARCH_STEPS_MAX as i64 * 3 / 2;
+    let end = sources::SEARCH_STEPS_MAX as i64 * 3 / 2;
     for batch in [keyed(0, 0..end), keyed(end, [0])] {
         pair.append_batch(0, &batch);
     }
@@ -441,7 +530,7 @@ fn a_long_search_continues_in_the_next_round_and_reports_no_loss_before_its_end(
 
     for lost in [vec![], vec![(0, end)]] {
         let requests = pair.repair_with(|_| Response::Missing { next_offset: None });
-        assert!(requests < round::SEARCH_STEPS_MAX + 10);
+        assert!(requests < sources::SEARCH_STEPS_MAX + 10);
         assert_eq!(pair.lost(), lost);
     }
 }
@@ -471,7 +560,7 @@ fn accepted_from(
             is_in_sync,
         }],
         consistent_end: None,
-        high_watermark_min: None,
+        searched: Vec::new(),
         fetch: &mut fetch,
     };
 
@@ -521,61 +610,36 @@ fn a_batch_of_a_later_epoch_proves_that_the_leader_has_compacted_a_range() {
 }
 
 #[test]
-fn a_follower_whose_log_ends_inside_a_dropped_range_continues() {
-    let mut pair = Pair::new("compact");
-    let change = ottla_metadata::records::PartitionChangeRecord {
-        topic_id: TOPIC_ID,
-        partition_id: 0,
-        isr: Some(vec![1]),
-        ..Default::default()
-    };
-    pair.nodes[0].apply(&[change.into()]);
-    pair.append(0, 0..4);
-    let follower = pair.nodes[0].partition(0);
+fn a_follower_whose_log_ends_inside_a_dropped_range_keeps_its_other_records() {
+    for policy in ["delete", "compact"] {
+        let pair = Pair::new(policy);
+        let options = BatchOptions {
+            base_offset: 2,
+            leader_epoch: 0,
+            ..BatchOptions::default()
+        };
+        let data = crate::LeaderData {
+            high_watermark: 10,
+            log_start_offset: 0,
+            records: BatchBuilder::empty(options, 7),
+        };
+        pair.append(0, 0..7);
+        pair.append(1, 0..2);
+        pair.append_batch(1, &data.records);
 
-    let options = BatchOptions {
-        base_offset: 2,
-        leader_epoch: 0,
-        ..BatchOptions::default()
-    };
-    let data = crate::LeaderData {
-        high_watermark: 8,
-        log_start_offset: 0,
-        records: BatchBuilder::empty(options, 5),
-    };
+        let follower = pair.nodes[0].partition(0);
+        let append = || follower.append_fetched(&follower.fetch_position(9).unwrap(), &data, 0);
+        assert!(matches!(append(), Err(ReplicaError::EndsInDroppedRange)));
+        assert_eq!(pair.offsets(), Vec::from_iter(0..7));
 
-    for end in [0, 8] {
-        follower
-            .append_fetched(&follower.fetch_position(9).unwrap(), &data, 0)
-            .unwrap();
-        assert_eq!(pair.log(0).log_end_offset(), end);
+        pair.repair();
+        append().unwrap();
+        assert_eq!(
+            (pair.offsets(), pair.log(0).log_end_offset()),
+            (vec![0, 1], 10)
+        );
+        assert_eq!(pair.log(0).disk().quarantined_files().len(), 2);
     }
-}
-
-#[test]
-fn a_lagging_replica_is_a_source_if_no_tombstone_can_have_expired() {
-    let pair = Pair::new("compact");
-    let size = keyed(0, [0]).len();
-    pair.append(0, 0..15);
-    // The other replica has compacted offset 2.
-    pair.append(1, [0, 1, 3, 4]);
-    pair.damage(0, size..3 * size);
-
-    let state = image::Partition::from(&partition(&[0, 1], &[0]));
-    pair.nodes[0]
-        .partition(0)
-        .repair_round(&state, &mut |_, offset| {
-            let read = read(
-                &pair.log(1),
-                &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
-            );
-            Response::Records {
-                records: read.map(|(records, _)| records).unwrap_or_default(),
-                high_watermark: 5,
-            }
-        });
-
-    assert_eq!(pair.nodes[0].partition(0).damage(), []);
 }
 
 #[test]
@@ -605,12 +669,10 @@ fn a_hole_with_too_few_offsets_for_its_markers_waits_for_an_operator() {
     pair.restart(0, 50 << 30);
     assert!(pair.log(0).was_unsynced(2));
 
-    // The first round accepts the unsynced loss. Only the second one starts a rewrite, which
-    // fetches the hole again.
+    // The first round accepts the unsynced loss, and the later ones fail to drop it.
     pair.repair();
-    let with_rewrite = pair.repair();
     for _ in 0..2 {
-        assert!(pair.repair() < with_rewrite);
+        pair.repair();
         assert_eq!(pair.lost(), [(2, 3)]);
         assert_eq!(pair.offsets(), [0, 1]);
     }

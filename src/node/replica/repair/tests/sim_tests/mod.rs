@@ -565,14 +565,14 @@ fn replicas_repair_each_other_if_each_batch_has_an_intact_copy() {
 }
 
 #[test]
-fn compacted_replicas_are_combined_if_all_of_them_are_damaged() {
+fn compacted_replicas_that_are_all_damaged_lose_nothing_if_an_operator_mixes_them() {
     for_all_seeds(&[], |seed| {
         let mut world = World::new(seed);
         world.keeps_tombstones = true;
         if !world.is_compacted {
             return;
         }
-        let world = played(world, 1);
+        let mut world = played(world, 1);
 
         // A damaged range includes the offsets that compaction has removed around it, so the ranges
         // can overlap.
@@ -586,6 +586,11 @@ fn compacted_replicas_are_combined_if_all_of_them_are_damaged() {
         let has_copies =
             (0..world.end_offset()).all(|offset| (0..3).any(|node| !is_damaged(node, offset)));
 
+        if has_copies {
+            world.nodes[0].partition(0).accept_loss(0..i64::MAX);
+            world.heal();
+            assert_eq!(world.nodes[0].manager.repair_counts().dropped_offsets(), 0);
+        }
         for node in 0..3 {
             if has_copies {
                 world.check_replica(node);
