@@ -8,6 +8,7 @@
 //! A volume is a simulated disk. A crash point is a file system call at which the simulated kernel
 //! ends a process. An error means that the action does not apply, and is not a failure of the test.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Seek as _, SeekFrom, Write as _};
 use std::path::Path;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use futures::future::join_all;
 use ottla_base::ids::METADATA_TOPIC;
+use ottla_storage::batch_iter::headers_in;
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 use tracing::info;
@@ -242,6 +244,51 @@ fn damage_file(path: &str) -> Result<()> {
 
     fs::write(path, bytes)?;
     fs::File::open(path)?.set_modified(modified)?;
+    Ok(())
+}
+
+/// Damages a few batches in all replicas of the partitions without compaction, while all brokers
+/// are down. Each batch keeps one intact copy, so the replicas must repair each other.
+pub async fn damage_on_all_replicas(cluster: &Cluster) -> Result<()> {
+    ensure!(!cluster.is_disturbed.get(), "all replicas must be in sync");
+    let brokers = cluster.brokers();
+    let down: Vec<_> = brokers.iter().map(|node| node.crash(Crash::Kill)).collect();
+    sleep(Duration::from_secs(1)).await;
+
+    // For each partition and offset, the file and the position of the last byte of each copy.
+    let mut copies: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for path in brokers.iter().flat_map(|node| files(&node.log_dirs)) {
+        let partition = path.rsplit('/').nth(1).unwrap_or_default();
+        if !path.ends_with(".log") || path.contains("/__") || is_compacted(partition) {
+            continue;
+        }
+
+        let mut batches: Vec<_> = headers_in(&fs::read(&path)?).flatten().collect();
+        // After a crash, a damaged last batch looks like a torn write.
+        batches.pop();
+        for batch in batches {
+            let key = (partition.to_owned(), batch.first_offset());
+            copies
+                .entry(key)
+                .or_default()
+                .push((path.clone(), batch.end() - 1));
+        }
+    }
+
+    for mut copies in fastrand::choose_multiple(copies.into_values(), 30) {
+        fastrand::shuffle(&mut copies);
+        for (path, position) in copies.iter().skip(1) {
+            info!("flipped bit at byte {position} in {path}");
+            let mut bytes = fs::read(path)?;
+            let modified = fs::metadata(path)?.modified()?;
+            FileDamage::FlippedBit.apply(&mut bytes, *position as usize);
+            fs::write(path, bytes)?;
+            fs::File::open(path)?.set_modified(modified)?;
+        }
+    }
+
+    brokers.into_iter().for_each(sync);
+    restart_later(down, 10);
     Ok(())
 }
 

@@ -62,7 +62,7 @@ pub const FAILOVERS: &[Action] = actions![failovers:
 pub const LOSSES: &[Action] = actions![losses:
     power_loss, partial_blackout,
     damaged_files, failing_segments, missing_files, missing_partitions, returned_files,
-    empty_volume, old_volume, empty_controllers,
+    empty_volume, old_volume, empty_controllers, damage_on_all_replicas,
 ];
 
 /// Requests of an operator, which run at any time.
