@@ -1,4 +1,4 @@
-//! Tests of clusters with damaged KRaft files (decision 27).
+//! Tests of clusters with damaged KRaft files (`docs/developing/repair.md`).
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

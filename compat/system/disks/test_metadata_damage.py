@@ -1,4 +1,4 @@
-"""Damaged KRaft files in clusters with nodes of Apache Kafka (decision 27)."""
+"""Damaged KRaft files in clusters with nodes of Apache Kafka (`docs/developing/repair.md`)."""
 
 import pytest
 

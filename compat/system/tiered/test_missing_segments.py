@@ -1,5 +1,5 @@
 """Replicas of tiered topics whose local segments were removed or brought back while their broker
-was stopped (decision 41).
+was stopped (`docs/developing/repair.md`).
 """
 
 import shutil

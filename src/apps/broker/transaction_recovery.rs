@@ -1,5 +1,5 @@
 //! Reconciles the partitions of a single node with its transaction coordinators after a power
-//! failure (decision 4).
+//! failure (`docs/developing/repair.md`).
 //!
 //! A power failure removes the unsynced end of each log. A data partition and
 //! `__transaction_state` can lose different amounts, and then disagree in three ways:

@@ -1,5 +1,5 @@
 //! `ottla repair-metadata`: repairs of a stopped node's KRaft files that need information or
-//! consent from the operator (decision 27).
+//! consent from the operator (`docs/developing/repair.md`).
 //!
 //! Each run makes one repair. `--after-restore` applies to any node. The other repairs concern the
 //! vote and the metadata log of a controller; a broker repairs these files when it starts.

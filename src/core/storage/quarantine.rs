@@ -2,8 +2,9 @@
 //! because of damage or divergence.
 //!
 //! A wrong diagnosis could destroy records on all replicas, so the old files stay available to the
-//! operator, within limits of age and size (decision 41). Retention, compaction and a follower's
-//! truncation of uncommitted records keep no copies. `Reason` lists the *operations* that do.
+//! operator, within limits of age and size (`docs/developing/repair.md`). Retention, compaction and
+//! a follower's truncation of uncommitted records keep no copies. `Reason` lists the *operations*
+//! that do.
 //!
 //! ```text
 //! <log dir>/__quarantine-0.ottla-stray/orders-3/1-repair/00000000000000000000.log

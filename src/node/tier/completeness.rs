@@ -1,5 +1,5 @@
 //! Finds records that a replica of a tiered partition should serve, but has neither on its disk nor
-//! in remote storage (decision 41).
+//! in remote storage (`docs/developing/repair.md`).
 //!
 //! Startup cannot find them: only the metadata topic shows whether missing segments were copied
 //! before they were removed.

@@ -1,6 +1,7 @@
 //! DescribeRepairs and AlterRepairs, two requests that only Ottla has. They serve `ottla scrub`,
-//! `ottla repair` and `ottla tier status` (decision 28). A broker announces them with the tagged
-//! field `TAG` in its ApiVersions response, and their headers have no tagged fields.
+//! `ottla repair` and `ottla tier status` (`docs/developing/repair.md`). A broker announces them
+//! with the tagged field `TAG` in its ApiVersions response, and their headers have no tagged
+//! fields.
 //!
 //! DescribeRepairs has an empty body. The body of AlterRepairs is an [`Action`] as JSON. The
 //! response to both is an error code of two bytes and a [`Status`] as JSON.

@@ -1,4 +1,5 @@
-//! Eligible leaders of offline partitions during a change of `min.insync.replicas` (decision 31).
+//! Eligible leaders of offline partitions during a change of `min.insync.replicas`
+//! (`docs/developing/repair.md`).
 //!
 //! The eligible leader replicas (ELR, KIP-966) of a partition are outside its ISR, but have all
 //! committed records, and can therefore be elected without data loss.

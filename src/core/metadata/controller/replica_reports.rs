@@ -1,5 +1,5 @@
 //! Reports of the brokers about their logs, with which the controller avoids discarding the last
-//! copy of a record (decision 31).
+//! copy of a record (`docs/developing/repair.md`).
 //!
 //! If the ISR and the eligible leader replicas (ELR, KIP-966) of a partition are empty, Kafka
 //! elects the last known leader. That broker may have lost the end of its log in a crash, and the

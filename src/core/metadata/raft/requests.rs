@@ -178,7 +178,7 @@ impl Quorum {
         self.state = State::Unattached { election_ms };
     }
 
-    /// Stops waiting for the lost records that no voter has (decision 27).
+    /// Stops waiting for the lost records that no voter has (`docs/developing/repair.md`).
     ///
     /// Each vote request contains the log end of its sender. Once there is a recent log end from
     /// every other voter, the longest of these logs shows what can be recovered. `lost_end` is

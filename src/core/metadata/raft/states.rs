@@ -4,10 +4,10 @@
 //! # Lost records
 //!
 //! Raft assumes that a voter keeps every record that it has acknowledged. Here, a node may find at
-//! startup that the end of its log is damaged or missing (decision 27). The records that it no
-//! longer has are its *lost records*, and `lost_end` is the position at which they ended. A leader
-//! may have committed them with the acknowledgement of this node. Until the node has fetched them
-//! again, it therefore votes as if it still had them, and does not run for leader.
+//! startup that the end of its log is damaged or missing (`docs/developing/repair.md`). The records
+//! that it no longer has are its *lost records*, and `lost_end` is the position at which they
+//! ended. A leader may have committed them with the acknowledgement of this node. Until the node
+//! has fetched them again, it therefore votes as if it still had them, and does not run for leader.
 //!
 //! If all voters were started from backups, possibly none of them has these records, and the quorum
 //! would wait forever. A node whose log may come from a backup can therefore *give up* its lost

@@ -1,4 +1,5 @@
-//! Checks whether the logs still have all their records after a crash of the broker (decision 31).
+//! Checks whether the logs still have all their records after a crash of the broker
+//! (`docs/developing/repair.md`).
 //!
 //! If only the process crashes, its unsynced writes survive in the page cache. The broker can then
 //! register as after a clean shutdown, and stay an eligible leader. But another program may have

@@ -1,5 +1,5 @@
 //! The content of `.lock`, from which a broker finds out whether the crash of its previous process
-//! has lost records (decision 31 in `docs/decisions`).
+//! has lost records (`docs/developing/repair.md`).
 //!
 //! If only the process crashes, its unsynced writes survive in the page cache. Each process writes
 //! its broker epoch and its log end offsets to `.lock`, and never syncs that file. Apache Kafka

@@ -1,5 +1,5 @@
 //! Files that another process has removed from a running log, and offsets that are missing without
-//! a sign of damage (decision 41).
+//! a sign of damage (`docs/developing/repair.md`).
 //!
 //! - A *damaged range* consists of offsets whose batches are known to be corrupt or lost. Reads
 //!   fail there until the *repair*, a background task, has fetched them from another replica.

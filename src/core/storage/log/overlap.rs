@@ -1,4 +1,4 @@
-//! Segments whose offsets overlap (decision 41).
+//! Segments whose offsets overlap (`docs/developing/repair.md`).
 //!
 //! A copy of a log directory that deletes nothing, such as two passes of rsync, brings back
 //! segments that compaction has merged or a truncation has removed. An earlier segment then

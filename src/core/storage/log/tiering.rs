@@ -76,8 +76,8 @@ impl Log {
         }
     }
 
-    /// Resolves the offset gaps that startup has found between segments (decision 41).
-    /// [`Log::tiered_end`] must be current. Blocks.
+    /// Resolves the offset gaps that startup has found between segments
+    /// (`docs/developing/repair.md`). [`Log::tiered_end`] must be current. Blocks.
     ///
     /// If remote storage continues into a gap, the segments before it are removed as by local
     /// retention, so that readers get the remote records. Such segments are left by a copy of the

@@ -1,4 +1,4 @@
-//! Holes that a power failure has left in the unsynced part of a log (decision 4).
+//! Holes that a power failure has left in the unsynced part of a log (`docs/developing/repair.md`).
 //!
 //! The only replica of a partition cannot fetch these records, and their durability was not
 //! promised. It truncates at the first hole, as Apache Kafka does. Unlike a log with holes, a

@@ -1,7 +1,8 @@
 //! BrokerHeartbeat (63), versions 0-2: a broker reports that it is alive, the metadata offset that
 //! it has applied, and the state that it wants to enter. Version 1 adds the failed log directories,
 //! version 2 the cordoned ones. Brokers of Ottla add a report in a tagged field, which lists for
-//! example their damaged replicas and their full or hanging log directories (decision 31).
+//! example their damaged replicas and their full or hanging log directories
+//! (`docs/developing/repair.md`).
 
 use kafka_protocol::messages::BrokerHeartbeatResponse;
 use ottla_kraft::controller_loop::ended_brokers::HeartbeatConnection;

@@ -9,7 +9,7 @@
 //! Unlike Apache Kafka, the leader verifies the batches and snapshots that it serves. It records
 //! the offset of any damage in `MetadataLog::served_damage`. The controller thread then writes a
 //! new snapshot from its image and advances the log start offset past the damage, so that the
-//! follower fetches that snapshot instead (decision 27).
+//! follower fetches that snapshot instead (`docs/developing/repair.md`).
 
 use std::cmp;
 use std::fs::File;

@@ -18,7 +18,8 @@ use crate::doubled_file;
 /// ahead of the log after a power failure.
 pub(super) const COMMITTED: &str = "committed-offset";
 /// End of the synced records, which the node may have acknowledged. It is written after each sync
-/// of the log, so it distinguishes a damaged last batch from a torn write (decision 27).
+/// of the log, so it distinguishes a damaged last batch from a torn write
+/// (`docs/developing/repair.md`).
 pub(super) const SYNCED: &str = "synced-offset";
 /// End of the log before damaged records were removed. The file exists until the controller has
 /// fetched them again.

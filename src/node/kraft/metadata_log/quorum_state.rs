@@ -4,7 +4,7 @@
 //! There are two layouts: version 0 if the voters are configured on every node (`kraft.version` 0),
 //! and version 1 if they are stored in the log. The stored epoch must never decrease: a node that
 //! forgot it could vote twice in the same epoch. The file has no checksum, so Ottla keeps a copy of
-//! it (decision 27).
+//! it (`docs/developing/repair.md`).
 
 use std::fs;
 use std::io;

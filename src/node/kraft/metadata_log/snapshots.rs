@@ -4,7 +4,7 @@
 //! A snapshot is written on its own thread. The image is immutable and cheap to clone, and neither
 //! a leader nor a follower of the log may be blocked by a disk that writes gigabytes of metadata.
 //!
-//! Snapshots also repair the log of a leader (decision 27):
+//! Snapshots also repair the log of a leader (`docs/developing/repair.md`):
 //!
 //! 1. The fetch of a follower hits a damaged batch, whose offset is stored in `served_damage`.
 //! 2. Once that offset is committed, a snapshot is written from the image in memory.
@@ -113,7 +113,7 @@ impl Snapshots {
 
     /// Starts to write a snapshot if one is due, after `sync` has made the log durable. A snapshot
     /// is also due if a follower needs damaged records that are committed: it then replaces them
-    /// (decision 27).
+    /// (`docs/developing/repair.md`).
     pub(crate) fn maintain(
         &mut self,
         log: &MetadataLog,

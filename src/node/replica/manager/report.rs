@@ -1,6 +1,6 @@
 //! The report about the replicas of this node that each heartbeat sends to the controller.
 //!
-//! Apache Kafka has no such report (decision 31). It contains:
+//! Apache Kafka has no such report (`docs/developing/repair.md`). It contains:
 //!
 //! - The replica limit of the broker, and the log directories that are full or whose disk hangs.
 //! - The offsets and leader epochs of each log whose partition has an empty ISR. The controller

@@ -127,7 +127,7 @@ pub fn incomplete_eligible_replica(
 
 /// Returns the replicas that appear to have lost nothing in the crash of the previous process. If
 /// such a replica was the last leader, the controller elects it without waiting for the other
-/// replicas (decision 31).
+/// replicas (`docs/developing/repair.md`).
 ///
 /// Only members of the ISR or ELR qualify: any other replica may already have lacked records before
 /// the crash.

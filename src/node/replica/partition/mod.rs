@@ -264,9 +264,9 @@ impl Partition {
     /// Verifies the leader epoch cache against the batches, if an election may depend on it.
     ///
     /// If the ISR is empty, the brokers report the leader epochs of their logs, and the controller
-    /// compares them to find a replica with all records (decision 31). The cache has no checksum,
-    /// and a wrong entry could elect the wrong replica. An only replica or a member of the ELR
-    /// (KIP-966) is elected without that comparison.
+    /// compares them to find a replica with all records (`docs/developing/repair.md`). The cache
+    /// has no checksum, and a wrong entry could elect the wrong replica. An only replica or a
+    /// member of the ELR (KIP-966) is elected without that comparison.
     fn prepare_for_election(&self, state: &image::Partition) -> Result<(), ReplicaError> {
         let may_be_compared = state.isr.is_empty()
             && state.replicas.len() > 1

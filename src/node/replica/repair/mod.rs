@@ -811,7 +811,8 @@ async fn fetch(
         // Apache Kafka returns UNKNOWN_SERVER_ERROR for some damaged headers.
         ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange | ErrorCode::UnknownServerError => {
             let next_offset = if fetched.log_start_offset > offset {
-                // Ottla reports the next offset that it may have in this field (decision 41).
+                // Ottla reports the next offset that it may have in this field
+                // (`docs/developing/repair.md`).
                 Some(fetched.log_start_offset)
             } else if fetched.error == ErrorCode::OffsetOutOfRange {
                 next_offset_in_range(client, partition, leader_epoch, offset).await?

@@ -1,6 +1,6 @@
 //! Scrubber: reads all logs from the disk in the background, so that damage is found and repaired
 //! before a client needs the records, and before another replica is damaged at the same offsets
-//! (decision 28).
+//! (`docs/developing/repair.md`).
 //!
 //! Each log directory has its own task. A *pass* is one slow, periodic read of all logs in a
 //! directory, and its *checkpoint* is the stored position from which it continues after a restart.

@@ -152,7 +152,8 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     })
     .await;
 
-    // If tombstones expire, a repair cannot restore a range from an outdated replica (decision 4).
+    // If tombstones expire, a repair cannot restore a range from an outdated replica
+    // (`docs/developing/repair.md`).
     let tombstones_expire = cluster
         .plan
         .setting("log.cleaner.delete.retention.ms")

@@ -111,7 +111,7 @@ super::rows! {
     /// committed one. Documentation of that setting.
     DURABLE_RECORDS_ARE_SYNCED,
     /// A repair replaces no committed record by an empty batch, even at the request of an operator.
-    /// Decision 4: a single loss leaves an intact copy.
+    /// `docs/developing/repair.md`: a single loss leaves an intact copy.
     ONLY_UNCOMMITTED_RECORDS_ARE_DROPPED,
     /// The high watermark of a leader does not decrease within its epoch. KIP-207.
     HIGH_WATERMARK_IS_MONOTONIC,

@@ -11,8 +11,8 @@ super::rows! {
     // Replication.
 
     /// A replica that has lost data may violate any guarantee until it is repaired. Kafka's design
-    /// documentation ("Replication") covers only nodes that stop and recover, and decision 4 lets a
-    /// replica serve its intact records meanwhile.
+    /// documentation ("Replication") covers only nodes that stop and recover, and
+    /// `docs/developing/repair.md` lets a replica serve its intact records meanwhile.
     DAMAGED_REPLICA_IS_NOT_CHECKED,
     /// An unclean election that the topic allows loses committed records. The checks apply up to
     /// that election, and to the log after it. Documentation of `unclean.leader.election.enable`.
@@ -21,8 +21,8 @@ super::rows! {
     /// KIP-966 (motivation) tolerates only `min.insync.replicas` - 1 such shutdowns.
     UNSYNCED_RECORDS_IN_BLACKOUT,
     /// A replica may have compacted a key because of a record that a blackout then loses. This
-    /// requires an election without ELR, or an unrepairable range (decision 4). It follows from the
-    /// loss that KIP-966 (motivation) describes.
+    /// requires an election without ELR, or an unrepairable range (`docs/developing/repair.md`). It
+    /// follows from the loss that KIP-966 (motivation) describes.
     COMPACTED_REPLICAS_DIFFER_AFTER_BLACKOUT,
     /// No log directory of a second broker fails during a loss. A record may have only two copies,
     /// and Kafka keeps it only while one in-sync replica stays alive (design documentation,
@@ -64,11 +64,13 @@ super::rows! {
     /// `TransactionCoordinator.endTransactionWithTV1` also responds to a retry from its cache.
     FENCED_PRODUCER_ENDS_EMPTY_TRANSACTION,
     /// An operator who accepts the loss of records gives up the producer state of their partition,
-    /// and the transactions that depend on them. Decision 4; Apache Kafka has no such operation.
+    /// and the transactions that depend on them. `docs/developing/repair.md`; Apache Kafka has no
+    /// such operation.
     PRODUCER_STATE_AFTER_ACCEPTED_LOSS,
     /// After a power loss, a coordinator without other replicas aborts a transaction if a partition
     /// has an abort marker of its producer with a timestamp after its start. Log recovery writes
-    /// such markers (decision 4), but one may also be a repetition. Apache Kafka keeps it open.
+    /// such markers (`docs/developing/repair.md`), but one may also be a repetition. Apache Kafka
+    /// keeps it open.
     ONLY_REPLICA_ABORTS_AFTER_POWER_LOSS,
 
     // Classic and consumer groups.

@@ -55,7 +55,8 @@ impl QuorumState {
             states.next()?.ok()
         };
 
-        // A node writes the copy first, so the copy prevails within an epoch (decision 27).
+        // A node writes the copy first, so the copy prevails within an epoch
+        // (`docs/developing/repair.md`).
         let states = ["quorum-state", "quorum-state.copy"].into_iter();
         let latest = states.filter_map(read).max_by_key(|it| it.leader_epoch);
         latest.unwrap_or_default()

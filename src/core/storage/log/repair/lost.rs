@@ -1,4 +1,4 @@
-//! Transaction markers that replace lost records (decision 4).
+//! Transaction markers that replace lost records (`docs/developing/repair.md`).
 //!
 //! Records are *lost* if they are damaged and no replica can supply them. They may have included
 //! the marker of a transaction. Without a replacement, that transaction would stay open, and the

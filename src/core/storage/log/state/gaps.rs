@@ -1,7 +1,7 @@
 //! Gaps: offsets that a log lacks although its files show no damage.
 //!
-//! A gap is no proof of a loss, because compaction also removes offsets (decision 41). It has one
-//! of two states:
+//! A gap is no proof of a loss, because compaction also removes offsets
+//! (`docs/developing/repair.md`). It has one of two states:
 //!
 //! - *Suspected*: the repair, a background task, has yet to search the other replicas for its
 //!   records.

@@ -1,4 +1,5 @@
-//! Repair of the files in `__cluster_metadata-0` before the log is opened (decision 27).
+//! Repair of the files in `__cluster_metadata-0` before the log is opened
+//! (`docs/developing/repair.md`).
 //!
 //! The repair keeps the newest intact snapshot and the intact batches that continue it, and the
 //! node fetches the rest from the quorum leader. A controller first stores where its log ended,

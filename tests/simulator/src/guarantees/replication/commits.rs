@@ -98,7 +98,7 @@ impl History {
 
         for node in eligible_replicas(world.metadata.image(), state) {
             // A node that has lost data stays eligible until it registers again. It may then join
-            // the ISR before it has repaired its log (decision 4).
+            // the ISR before it has repaired its log (`docs/developing/repair.md`).
             let has_records = self.has_committed_log(world, node)
                 || DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(world.loss(node).is_some());
             if !has_records && state.elr.contains(&node) {

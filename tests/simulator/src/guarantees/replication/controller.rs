@@ -231,7 +231,8 @@ impl Transition<'_> {
         let key = "unclean.leader.election.enable";
         let is_enabled = setting(self.image, &history.topic, NO_LEADER, key) == Some("true");
         // If no eligible replica is left, the last known leader or a longer log takes over. That
-        // must lose no committed record (decision 31), so the committed log stays as it is.
+        // must lose no committed record (`docs/developing/repair.md`), so the committed log stays
+        // as it is.
         let is_recovery = !before.last_known_elr.is_empty()
             && remaining().all(|id| brokers.has_ended_uncleanly(self.commit, *id) != Some(false));
 

@@ -1,4 +1,5 @@
-//! Crashes of all replicas, after which the last leader may lack the end of its log (decision 31).
+//! Crashes of all replicas, after which the last leader may lack the end of its log
+//! (`docs/developing/repair.md`).
 
 use super::*;
 use crate::{Damage, DamageState};
