@@ -22,7 +22,6 @@ use ottla_config::{
 use ottla_monitoring::metrics::Catalog;
 use ottla_offline::config;
 use ottla_offline::system_error::explain;
-use ottla_storage::dirs::MetaProperties;
 use ottla_storage::dirs::{MetaProperties, lock_holder, was_closed_cleanly};
 use tokio::runtime::Runtime;
 

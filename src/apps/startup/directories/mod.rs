@@ -22,7 +22,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, ensure};
 use ottla_base::ids::uuid_to_string;
 use ottla_config::{BrokerConfig, SettingError, Settings as _, keys};
 use ottla_kraft::format::is_from_formatting;

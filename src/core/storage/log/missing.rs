@@ -213,10 +213,11 @@ impl Log {
             return Some(gap.start.max(start)..gap.end);
         }
 
-        // Otherwise, a segment is missing if one damaged range covers its whole file.
+        // Otherwise, a segment is missing if a damaged range covers its file, or lies between two.
         let covers_segment = |range: &&DamagedRange| {
             let segment = segments.get(index_of(&segments, range.segment_base));
-            range.position == 0
+            let is_gap = range.position == range.end && range.next_offset < self.log_end_offset();
+            (range.position == 0 || is_gap)
                 && range.next_offset > start
                 && segment.is_some_and(|segment| segment.size_bytes() == range.end)
         };
@@ -317,21 +318,21 @@ impl Log {
         }
     }
 
-    /// Passes a suspected gap to the repair, unless the log has changed there. Readers then stop at
-    /// a gap between two segments. Blocks.
-    pub fn record_gap_as_damage(&self, gap: Range<i64>) -> Result<()> {
+    /// Passes a suspected gap to the repair, unless the log has changed there. Returns whether it
+    /// has become a damaged range, which only a gap between two segments can. Blocks.
+    pub fn confirm_gap(&self, gap: &Range<i64>) -> Result<bool> {
         let _writer = self.lock_writer();
         let segments = self.segments();
 
         let Some(segment) = segments.get(index_of(&segments, gap.end - 1)) else {
-            return Ok(());
+            return Ok(false);
         };
         let Some((size, end_offset)) = self.extent_of(segment) else {
-            return Ok(());
+            return Ok(false);
         };
         if gap.end < end_offset {
-            self.request_rewrite(gap);
-            return Ok(());
+            self.request_rewrite(gap.clone());
+            return Ok(false);
         }
 
         let missing = segment.next_offset()?..end_offset;
@@ -340,7 +341,7 @@ impl Log {
             .iter()
             .any(|range| range.next_offset == end_offset);
         if missing.is_empty() || missing.end != gap.end || is_known {
-            return Ok(());
+            return Ok(false);
         }
 
         // The range has offsets but no bytes, and lies at the end of the file.
@@ -351,7 +352,7 @@ impl Log {
 
         // Startup may have built the producer state across the gap.
         self.record_skipped_damage();
-        Ok(())
+        Ok(true)
     }
 
     /// Returns the gaps that [`Log::suspect_offset_gap`] has received, in ascending order.

@@ -148,6 +148,8 @@ impl Partition {
         self.truncate_damaged_epoch(log, position, data)?;
 
         if let Some(dropped) = dropped_batch_at(position, data) {
+            // The repair cannot fetch the offsets that the leader has deleted.
+            apply_leader_offsets(log, data)?;
             return complete_dropped_batch(log, &dropped, position, now_ms).map(Some);
         }
 

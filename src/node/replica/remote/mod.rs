@@ -11,6 +11,7 @@
 
 pub mod tiered;
 
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -49,7 +50,7 @@ pub trait RemoteTier: Send + Sync {
     fn offset_for_timestamp(
         self: Arc<Self>,
         partition: Arc<Partition>,
-        offsets: std::ops::Range<i64>,
+        offsets: Range<i64>,
         timestamp: i64,
     ) -> BoxFuture<'static, Result<Option<FoundTimestamp>, ReplicaError>>;
 
@@ -230,7 +231,7 @@ impl Partition {
 
     /// Verifies the files from which a copy of the segment at `offsets` takes its leader epochs and
     /// aborted transactions. Blocks.
-    pub fn verify_for_copy(&self, offsets: std::ops::Range<i64>) -> Result<(), ReplicaError> {
+    pub fn verify_for_copy(&self, offsets: Range<i64>) -> Result<(), ReplicaError> {
         let log = self.log();
 
         // `i32::MIN` selects all leader epochs.

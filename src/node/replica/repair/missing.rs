@@ -34,22 +34,35 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Records the [suspected offset gaps](ottla_storage::Log::suspect_offset_gap) as damage if
+    /// Passes the [suspected offset gaps](ottla_storage::Log::suspect_offset_gap) to the repair if
     /// another replica has any of their records, and clears the suspicion.
+    ///
+    /// Stops at the last sign of compaction, which may have removed the tombstones or the abort
+    /// markers for the records of earlier gaps.
     pub(super) fn confirm_gaps(&mut self) -> Result<(), Stop> {
-        let gaps = self.log.suspected_gaps();
+        let log = self.log;
+        let gaps = log.suspected_gaps();
         for gap in gaps.iter().rev() {
             if !self.has_any_record(gap.clone())? {
-                continue;
-            }
-            // Compaction starts at the beginning of a log, so it explains all earlier gaps too.
-            if self.log.is_compacted_from(gap.start)? {
+                // After the upload of an earlier gap, all replicas would delete its records.
+                if log.config().remote.is_some() && log.is_uncompacted() {
+                    continue;
+                }
                 break;
             }
-            self.log.record_gap_as_damage(gap.clone())?;
+            if log.is_compacted_from(gap.start)? {
+                break;
+            }
+
+            // A gap inside a segment counts as compaction until this round has filled it.
+            let is_between_segments = log.confirm_gap(gap)?;
+            log.clear_suspected_gaps(std::slice::from_ref(gap));
+            if !is_between_segments {
+                return Ok(());
+            }
         }
 
-        self.log.clear_suspected_gaps(&gaps);
+        log.clear_suspected_gaps(&gaps);
         Ok(())
     }
 

@@ -19,6 +19,8 @@
 //! damaged replica keeps its role: it replicates new records, and serves its intact ones to clients
 //! and to the repairs of other replicas. Only a replica that lacks a whole segment leaves the ISR.
 
+mod latest_values;
+mod log_copy;
 mod missing;
 mod round;
 mod sources;
@@ -71,6 +73,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const SLOW_RETRY: Duration = Duration::from_secs(30);
 /// Limit for the average traffic of rounds that repair nothing.
 const RETRY_BYTES_PER_MS: u64 = 10_000;
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
 /// Time for which a compacted log waits for an intact in-sync replica, before it reports its damage
 /// as lost. The other replicas may still be catching up, or repairing their own logs.
 const SOURCE_WAIT_MS: i64 = 30_000;
@@ -616,7 +619,8 @@ impl Repairs {
             // If the damage has changed, the next round may end differently, so it follows
             // promptly.
             let needs_slow_retry = partition.repair.last_round.lock().needs_slow_retry();
-            let throttle = Duration::from_millis(fetched_bytes / RETRY_BYTES_PER_MS);
+            let throttle =
+                Duration::from_millis(fetched_bytes / RETRY_BYTES_PER_MS).min(RETRY_DELAY_MAX);
             let delay = if partition.log().damaged_ranges() != damage_before {
                 backoff.next_delay()
             } else if needs_slow_retry {
@@ -811,8 +815,7 @@ async fn fetch(
         // Apache Kafka returns UNKNOWN_SERVER_ERROR for some damaged headers.
         ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange | ErrorCode::UnknownServerError => {
             let next_offset = if fetched.log_start_offset > offset {
-                // Ottla reports the next offset that it may have in this field
-                // (`docs/developing/repair.md`).
+                // Ottla reports the next offset that it may have in this field.
                 Some(fetched.log_start_offset)
             } else if fetched.error == ErrorCode::OffsetOutOfRange {
                 next_offset_in_range(client, partition, leader_epoch, offset).await?

@@ -12,12 +12,11 @@
 //! their marker. In any other log, each batch is the same on all replicas, so only the affected
 //! segment is fetched.
 //!
-//! Each write follows a *survey*, which fetches the same offsets and discards them. Offsets that no
+//! A *survey* first fetches the damaged offsets, and discards the batches. Offsets that no
 //! replica has are *lost*. They block the repair of their segment until their loss is *accepted*,
 //! by an operator or because the records had not been synced before a crash.
 
 use std::ops::Range;
-use std::time::Instant;
 
 use ottla_storage::batch::AnyBatch;
 use ottla_storage::batch_iter::DamagedRange;
@@ -26,14 +25,14 @@ use ottla_storage::log::Rewrite;
 use ottla_storage::{Blocking, Log, StorageError};
 
 use super::RepairCounts;
-use super::sources::{Batches, Found, Local, Source, Sources, offsets_of};
+use super::sources::{Batches, Found, Local, Sources, offsets_of};
 
 /// Offsets that a round has left damaged, by reason.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
     /// Offsets of which no replica has an intact copy.
     pub lost: Vec<Range<i64>>,
-    /// Damaged ranges of a compacted log to which neither rule applies.
+    /// Damaged ranges to which neither rule applies.
     pub unmatched: Vec<Range<i64>>,
     /// Whether a replica that may have the records did not respond, or the search for them is
     /// unfinished.
@@ -186,10 +185,13 @@ impl Round<'_> {
         None
     }
 
-    /// Surveys a segment, and chooses the rule. `requested` has the readable offsets that a check
-    /// distrusts. Fails if the segment has a loss that is not accepted.
+    /// Surveys a segment, and chooses the rule. `requested` has readable offsets that may be wrong.
+    /// Fails if the segment has a loss that is not accepted.
     fn plan(&mut self, segment: Range<i64>, requested: Range<i64>) -> Result<Plan, Stop> {
-        let offsets = segment.start..segment.end.max(requested.end);
+        let offsets = segment.start
+            ..segment
+                .end
+                .max(requested.end.min(self.log.log_end_offset()));
 
         let mut damaged = Vec::new();
         let mut is_exact = true;
@@ -218,6 +220,13 @@ impl Round<'_> {
         } else if is_exact {
             plan.refetched = requested;
         } else {
+            // Without compaction, an offset gap of the sources does not explain the damaged bytes.
+            let drops_batches = plan.damaged.iter().any(|(range, survey)| {
+                survey.is_compacted && survey.bytes < range.end - range.position
+            });
+            if drops_batches && !self.accept_or_report(&plan) {
+                return Err(Stop::Lost);
+            }
             plan.refetched = plan.offsets.clone();
         }
         Ok(plan)
@@ -257,125 +266,31 @@ impl Round<'_> {
             .filter(|loss| loss.offsets.start <= lost.start && lost.end <= loss.offsets.end)
     }
 
-    /// Replaces a compacted log by that of an in-sync replica. Fails with [`Stop::Lost`] if none is
-    /// intact.
-    fn copy_log(&mut self) -> Result<(), Stop> {
-        let mut failure = Stop::Lost;
-        for source in self.sources.replicas.clone() {
-            if source.is_in_sync {
-                match self.copy_log_of(source) {
-                    Err(Stop::Lost) => {}
-                    Err(Stop::Waiting) => failure = Stop::Waiting,
-                    copied => return copied,
-                }
-            }
-        }
-        Err(failure)
-    }
-
-    fn copy_log_of(&mut self, source: Source) -> Result<(), Stop> {
-        let log = self.log;
-
-        // The source may lack the latest records, but none that is committed or damaged.
-        let damage_end = log.damaged_ranges().last().map(|range| range.next_offset);
-        let required_end = log.high_watermark().max(damage_end.unwrap_or(0));
-        let survey = self.fetch_log(source, log.log_end_offset(), None)?;
-        if survey.end_offset < required_end {
-            return Err(Stop::Lost);
-        }
-        log.disk().check_free_space(survey.bytes)?;
-
-        let end = survey.end_offset;
-        let start_time = Instant::now();
-        let mut rewrite = log.rewrite(i64::MIN..end, self.now_ms)?;
-        let copy = self.fetch_log(source, end, Some(&mut rewrite))?;
-
-        // During a long copy, the source can remove a value that it has sent, and then its
-        // tombstone. Such a copy is valid only if the source has removed nothing since the survey.
-        let elapsed_ms = i64::try_from(start_time.elapsed().as_millis()).unwrap_or(i64::MAX);
-        let may_lack_tombstones =
-            elapsed_ms >= log.config().delete_retention_ms / 2 && copy != survey;
-        let is_later = |range: &DamagedRange| range.next_offset > end;
-        let has_new_damage = rewrite.damaged_ranges().iter().any(is_later);
-        if copy.end_offset < end || may_lack_tombstones || has_new_damage {
-            return Err(CleanError::Aborted.into());
-        }
-
-        let offsets = rewrite.offsets();
-        self.append_intact(
-            &mut rewrite,
-            copy.end_offset..offsets.end,
-            &Range::default(),
-        )?;
-        let is_compacted_differently = true;
-        let segments = rewrite.finish(is_compacted_differently)?;
-
-        tracing::info!(
-            partition = %log.topic_partition(),
-            ?offsets,
-            source = source.broker_id,
-            "replaced a damaged compacted log with that of another replica"
-        );
-        self.counts.record_rewrite(segments, &[]);
-        Ok(())
-    }
-
-    /// Fetches the log of one replica up to `end`, or up to the first offset that it cannot serve.
-    /// Appends the batches if there is a `rewrite`.
-    fn fetch_log(
-        &mut self,
-        source: Source,
-        end: i64,
-        mut rewrite: Option<&mut Rewrite<'_>>,
-    ) -> Result<Survey, Stop> {
-        // The batch that contains the log start offset may start before it.
-        let mut floor = self
-            .log
-            .segments()
-            .first()
-            .map_or(0, |first| first.base_offset());
-        let mut survey = Survey {
-            end_offset: self.log.local_start_offset(),
-            ..Survey::default()
-        };
-
-        while survey.end_offset < end {
-            let copy = match self
-                .sources
-                .find_on(source, &(survey.end_offset..end), floor)
-            {
-                Found::Batches(copy) => copy,
-                Found::Missing { .. } => break,
-                Found::Unavailable => return Err(Stop::Waiting),
-            };
-            if let Some(rewrite) = rewrite.as_deref_mut() {
-                self.append(rewrite, &copy, floor..end)?;
-            }
-
-            survey.add(&copy);
-            survey.end_offset = survey.end_offset.min(end);
-            floor = survey.end_offset;
-        }
-        Ok(survey)
-    }
-
-    /// Handles the segments to which neither rule applies. An accepted loss permits the mixture of
-    /// differently compacted replicas. A segment without damage keeps its batches.
+    /// Handles the segments of a compacted log that no replica can replace. An accepted loss
+    /// permits the mixture of the replicas. A segment without damage keeps its batches.
     fn mix_where_accepted(&mut self, plans: &[Plan]) -> Result<(), Stop> {
         for plan in plans {
-            let damaged = plan.damaged.iter().map(|(range, _)| offsets_of(range));
-            let damaged: Vec<_> = damaged.filter(|offsets| !offsets.is_empty()).collect();
-            let is_accepted = self.accepted.iter().any(|loss| {
-                loss.is_by_operator && damaged.iter().any(|range| overlaps(range, &loss.offsets))
-            });
-
-            if damaged.is_empty() || is_accepted {
+            if self.accept_or_report(plan) {
                 self.rewrite(plan)?;
-            } else {
-                self.outcome.unmatched.extend(damaged);
             }
         }
         Ok(())
+    }
+
+    /// Returns whether a plan may run although neither rule applies. Otherwise, reports its damaged
+    /// ranges, so that an operator can accept the risk.
+    fn accept_or_report(&mut self, plan: &Plan) -> bool {
+        let damaged = plan.damaged.iter().map(|(range, _)| offsets_of(range));
+        let damaged: Vec<_> = damaged.filter(|offsets| !offsets.is_empty()).collect();
+        let is_accepted = self.accepted.iter().any(|loss| {
+            loss.is_by_operator && damaged.iter().any(|range| overlaps(range, &loss.offsets))
+        });
+        if is_accepted || damaged.is_empty() {
+            return true;
+        }
+
+        self.outcome.unmatched.extend(damaged);
+        false
     }
 
     /// Writes the new segment, and replaces the old one.
@@ -428,7 +343,7 @@ impl Round<'_> {
 
     /// Appends all batches of `intact`, which has no damaged range. Returns the offset from which
     /// to continue.
-    fn append_intact(
+    pub(super) fn append_intact(
         &mut self,
         rewrite: &mut Rewrite<'_>,
         intact: Range<i64>,
@@ -461,9 +376,9 @@ impl Round<'_> {
                 Ok(rewrite.next_offset())
             }
             // The local batch may be the last complete copy. The sources may have the next one.
-            Found::Batches(_) | Found::Missing { .. } => {
+            Found::Batches(Batches { next_offset, .. }) | Found::Missing { next_offset } => {
                 let is_single_batch = true;
-                Ok(rewrite.copy(offsets, is_single_batch)?)
+                Ok(rewrite.copy(offsets.start..next_offset.min(offsets.end), is_single_batch)?)
             }
             Found::Unavailable => Err(Stop::Waiting),
         }
@@ -528,7 +443,7 @@ impl Round<'_> {
     }
 
     /// Appends fetched batches.
-    fn append(
+    pub(super) fn append(
         &self,
         rewrite: &mut Rewrite<'_>,
         copy: &Batches,

@@ -96,7 +96,7 @@ pub(super) enum Found {
 }
 
 /// The results of the replicas that have no batch with the expected epoch. [`Sources::find`] falls
-/// back on them after it has asked all replicas.
+/// back on them after it has tried all replicas.
 struct Fallbacks {
     /// The first copy with an unexpected, but proven, epoch.
     other_epoch: Option<Batches>,
@@ -124,7 +124,7 @@ impl Sources<'_> {
 
         for source in self.replicas.clone() {
             match self.find_on(source, &offsets, floor) {
-                Found::Batches(copy) if copy.batches.is_empty() && self.log.is_uncompacted() => {
+                Found::Batches(copy) if copy.batches.is_empty() => {
                     fallbacks.gap_ends.push(copy.next_offset);
                 }
                 Found::Batches(copy) if copy.has_other_epoch => {
@@ -156,7 +156,7 @@ impl Sources<'_> {
             // In a log without compaction, an offset gap may be damage of that replica, so it
             // counts only if all replicas have it.
             let is_on_all_replicas = fallbacks.gap_ends.len() == self.replicas.len();
-            if is_on_all_replicas && local == Local::Damaged {
+            if !self.log.is_uncompacted() || (is_on_all_replicas && local == Local::Damaged) {
                 let mut gap = Batches::default();
                 gap.skip_gap(gap_end);
                 return Found::Batches(gap);
@@ -429,7 +429,7 @@ fn found_or_missing(copy: Batches, offsets: &Range<i64>) -> Found {
 }
 
 /// Removes the first batch from `records`, if it is complete and has a valid checksum.
-fn split_valid_batch(records: &mut Bytes) -> Option<(AnyBatch, Bytes)> {
+pub(super) fn split_valid_batch(records: &mut Bytes) -> Option<(AnyBatch, Bytes)> {
     let batch = AnyBatch::parse(records).ok()?;
     if !batch.crc_is_valid(records.get(..batch.size_bytes())?) {
         return None;

@@ -249,7 +249,15 @@ impl Fetcher {
         let (sender, receiver) = mpsc::channel(1);
         let log = partition.log();
         let now_ms = self.cluster.wall_ms();
-        let removal = spawn_blocking(move || log.reconcile(LeaderOffsets::new(receiver), now_ms));
+        let removal = spawn_blocking(move || {
+            // A damaged log must be repaired first, and its repair cannot fetch the offsets that
+            // the leader has deleted. After a failure, the next attempt repeats this.
+            if !log.damaged_ranges().is_empty() {
+                log.raise_high_watermark(start);
+                drop(log.delete_records_before(start.min(log.high_watermark())));
+            }
+            log.reconcile(LeaderOffsets::new(receiver), now_ms)
+        });
         let read_result = self
             .send_chunks(connection, fetch, first_chunk, sender)
             .await;

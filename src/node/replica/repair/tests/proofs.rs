@@ -289,6 +289,52 @@ fn a_copy_keeps_the_old_log_and_new_records_wherever_its_source_fails() {
 }
 
 #[test]
+fn a_source_that_has_lost_records_does_not_remove_them_from_a_damaged_log() {
+    for policy in ["compact", "delete"] {
+        let pair = Pair::new(policy);
+        pair.append(0, 0..9);
+        pair.append(1, [0, 5, 6, 7, 8]);
+        let size = keyed(0, [0]).len();
+        pair.damage(0, size..2 * size);
+
+        pair.repair();
+        pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
+        pair.repair();
+        assert_eq!(
+            (pair.offsets(), pair.lost()),
+            (vec![0], vec![(1, 2)]),
+            "{policy}"
+        );
+
+        pair.nodes[0].partition(0).accept_loss(1..2);
+        pair.repair();
+        assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8], "{policy}");
+    }
+}
+
+#[test]
+fn a_replica_without_space_for_a_middle_segment_stays_out_of_the_isr() {
+    let mut pair = Pair::filled();
+    pair.remove_segment(0, 5);
+    pair.restart(0, 100);
+
+    pair.repair();
+    assert!(pair.is_incomplete(&[0, 1]));
+    assert_eq!(pair.offsets(), Vec::from_iter(0..5));
+}
+
+#[test]
+fn a_request_for_truncated_offsets_does_not_block_the_repair() {
+    let pair = Pair::filled();
+    pair.log(0).request_rewrite(3..15);
+    pair.log(0).truncate_to(4).unwrap();
+    pair.damage(0, 70..75);
+
+    pair.repair();
+    assert_eq!(pair.offsets(), [0, 1, 2, 3]);
+}
+
+#[test]
 fn a_copy_changes_nothing_without_space() {
     let mut pair = compacted_differently();
     pair.restart(0, 100);
@@ -481,8 +527,9 @@ fn an_offset_gap_is_filled_only_if_all_later_ones_are() {
 
         for gap in [13..14, 2..3] {
             pair.log(0).suspect_offset_gap(gap);
-            pair.repair();
         }
+        pair.repair();
+        pair.repair();
         assert_eq!(pair.offsets(), Vec::from_iter(without(remaining)));
         let rewritten = pair.nodes[0].manager.repair_counts().segments();
         assert_eq!(

@@ -1,0 +1,188 @@
+//! The second rule of the repair for a compacted log: it is replaced by that of an in-sync replica.
+//!
+//! The log of the source is fetched twice. The *survey* shows that it is intact and fits on the
+//! disk, and the second pass writes the new segments. The local log stays in use until they are
+//! complete, and keeps the records that are appended meanwhile.
+
+use std::ops::Range;
+use std::time::Instant;
+
+use ottla_storage::ReadError;
+use ottla_storage::batch_iter::DamagedRange;
+use ottla_storage::cleaner::CleanError;
+
+use super::latest_values::LatestValues;
+use super::round::{Round, Stop};
+use super::sources::{Batches, Found, Response, Source, split_valid_batch};
+
+/// The part of its log that a source has sent.
+#[derive(PartialEq)]
+struct Fetched {
+    bytes: u64,
+    end_offset: i64,
+}
+
+impl Round<'_> {
+    /// Replaces the log. Fails with [`Stop::Lost`] if no in-sync replica is intact.
+    pub(super) fn copy_log(&mut self) -> Result<(), Stop> {
+        let mut failure = Stop::Lost;
+        for source in self.sources.replicas.clone() {
+            if source.is_in_sync {
+                match self.copy_log_of(source) {
+                    Err(Stop::Lost) => {}
+                    Err(Stop::Waiting) => failure = Stop::Waiting,
+                    copied => return copied,
+                }
+            }
+        }
+        Err(failure)
+    }
+
+    fn copy_log_of(&mut self, source: Source) -> Result<(), Stop> {
+        let log = self.log;
+        log.disk().check_free_space(log.size_bytes())?;
+        let survey = self.survey_log(source)?;
+        log.disk().check_free_space(survey.bytes)?;
+
+        let end = survey.end_offset;
+        let start_time = Instant::now();
+        let mut rewrite = log.rewrite(i64::MIN..end, self.now_ms)?;
+        let copy = self.fetch_log(source, end, |round, batches, bounds| {
+            round.append(&mut rewrite, batches, bounds)
+        })?;
+
+        // During a long copy, the source can remove a value that it has sent, and then its
+        // tombstone. Such a copy is valid only if the source has removed nothing since the survey.
+        let elapsed_ms = i64::try_from(start_time.elapsed().as_millis()).unwrap_or(i64::MAX);
+        let may_lack_tombstones =
+            elapsed_ms >= log.config().delete_retention_ms / 2 && copy != survey;
+        let is_later = |range: &DamagedRange| range.next_offset > end;
+        let has_new_damage = rewrite.damaged_ranges().iter().any(is_later);
+        if copy.end_offset < end || may_lack_tombstones || has_new_damage {
+            return Err(CleanError::Aborted.into());
+        }
+
+        let offsets = rewrite.offsets();
+        self.append_intact(&mut rewrite, end..offsets.end, &Range::default())?;
+        let is_compacted_differently = true;
+        let segments = rewrite.finish(is_compacted_differently)?;
+
+        tracing::info!(
+            partition = %log.topic_partition(),
+            ?offsets,
+            source = source.broker_id,
+            "replaced a damaged compacted log with that of another replica"
+        );
+        self.counts.record_rewrite(segments, &[]);
+        Ok(())
+    }
+
+    /// Fails with [`Stop::Lost`] unless the log of `source` can replace the local one.
+    fn survey_log(&mut self, source: Source) -> Result<Fetched, Stop> {
+        let log = self.log;
+        let is_behind = self.sources.consistent_end.is_none();
+        let mut unconfirmed = match LatestValues::read(log, is_behind, self.now_ms) {
+            Ok(values) => values,
+            Err(ReadError::Storage(error)) => return Err(error.into()),
+            Err(_) => return Err(CleanError::Aborted.into()),
+        };
+
+        // The source may lack the latest records, but none that is committed or damaged.
+        let damage_end = log.damaged_ranges().last().map(|range| range.next_offset);
+        let required_end = log.high_watermark().max(damage_end.unwrap_or(0));
+        let survey = self.fetch_log(source, log.log_end_offset(), |_, copy, _| {
+            for (batch, bytes) in &copy.batches {
+                unconfirmed.confirm(batch, bytes);
+            }
+            Ok(())
+        })?;
+        if survey.end_offset < required_end {
+            return Err(Stop::Lost);
+        }
+
+        self.confirm_by_later_records(source, survey.end_offset, &mut unconfirmed)?;
+        match unconfirmed.first_unconfirmed() {
+            Some(offset) if offset < survey.end_offset => {
+                tracing::warn!(
+                    partition = %log.topic_partition(),
+                    offset,
+                    source = source.broker_id,
+                    "another replica lacks the latest value of a key; not using it for the repair"
+                );
+                Err(Stop::Lost)
+            }
+            _ => Ok(survey),
+        }
+    }
+
+    /// Reads the records of `source` from `offset` on, because its cleaner may have replaced local
+    /// values by them.
+    fn confirm_by_later_records(
+        &mut self,
+        source: Source,
+        mut offset: i64,
+        unconfirmed: &mut LatestValues,
+    ) -> Result<(), Stop> {
+        while !unconfirmed.is_empty() {
+            let (mut records, high_watermark) = match (self.sources.fetch)(source.broker_id, offset)
+            {
+                Response::Records {
+                    records,
+                    high_watermark,
+                } => (records, high_watermark),
+                Response::Missing { .. } => break,
+                Response::Unavailable => return Err(Stop::Waiting),
+            };
+
+            let fetch_offset = offset;
+            while let Some((batch, bytes)) = split_valid_batch(&mut records) {
+                unconfirmed.confirm(&batch, &bytes);
+                offset = batch.next_offset();
+            }
+            if offset <= fetch_offset || offset >= high_watermark {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches the log of one replica up to `end`, or up to the first offset that it cannot serve.
+    /// Passes each response to `consume`, with the offsets that its batches may have.
+    fn fetch_log(
+        &mut self,
+        source: Source,
+        end: i64,
+        mut consume: impl FnMut(&Self, &Batches, Range<i64>) -> Result<(), Stop>,
+    ) -> Result<Fetched, Stop> {
+        // The batch that contains the log start offset may start before it.
+        let mut floor = self
+            .log
+            .segments()
+            .first()
+            .map_or(0, |first| first.base_offset());
+        let mut offset = self.log.local_start_offset();
+        let mut bytes = 0;
+
+        while offset < end {
+            let copy = match self.sources.find_on(source, &(offset..end), floor) {
+                Found::Batches(copy) => copy,
+                Found::Missing { .. } => break,
+                Found::Unavailable => return Err(Stop::Waiting),
+            };
+            consume(self, &copy, floor..end)?;
+
+            bytes += copy
+                .batches
+                .iter()
+                .map(|(_, batch)| batch.len() as u64)
+                .sum::<u64>();
+            offset = copy.next_offset.min(end);
+            floor = offset;
+        }
+
+        Ok(Fetched {
+            bytes,
+            end_offset: offset,
+        })
+    }
+}
