@@ -317,7 +317,8 @@ impl Round<'_> {
             let fetched = self.fetch_damaged(offset..range.next_offset, Some(&mut rewrite))?;
 
             // The source may differ from the one in the survey, or may have been compacted since.
-            if refetched.is_empty() && fetched != *survey {
+            let must_be_exact = refetched.is_empty() && !plan.is_compacted_differently;
+            if must_be_exact && fetched != *survey {
                 return Err(CleanError::Aborted.into());
             }
             dropped.extend(fetched.lost);

@@ -566,7 +566,7 @@ fn replicas_repair_each_other_if_each_batch_has_an_intact_copy() {
 
 #[test]
 fn compacted_replicas_that_are_all_damaged_lose_nothing_if_an_operator_mixes_them() {
-    for_all_seeds(&[], |seed| {
+    for_all_seeds(&[132], |seed| {
         let mut world = World::new(seed);
         world.keeps_tombstones = true;
         if !world.is_compacted {
