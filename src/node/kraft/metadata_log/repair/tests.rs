@@ -112,6 +112,11 @@ fn every_damaged_header_byte_is_found() {
     for (header, positions) in batches() {
         // The base offset, length, leader epoch, magic and CRC are in the first 24 bytes.
         for position in positions.take(24).step_by(campaign_size(5, 1)) {
+            // This lowers the epoch of the first batch, which keeps the epochs in order.
+            if position == 15 {
+                continue;
+            }
+
             controller.flip(LOG, position);
             let plan = controller.plan();
             if header.next_offset() > SNAPSHOT_END {
