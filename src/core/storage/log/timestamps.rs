@@ -14,7 +14,6 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 
 use super::Log;
 use super::read::retry_if_deleted;
-use super::state::first_damaged_offset;
 use crate::batch::control::EndTxn;
 use crate::batch::header::NO_LEADER_EPOCH;
 use crate::batch::{self, AnyBatch, BatchError, Codec};
@@ -48,22 +47,18 @@ impl Log {
     ) -> Result<Option<FoundTimestamp>> {
         let intact = self.find_intact_timestamp(timestamp, blocking)?;
 
-        // An exact match is returned even if damage precedes it.
-        if intact.is_some_and(|intact| intact.timestamp == timestamp) {
+        // Damage that ends at the match, or at the log end, may hide an earlier one, and may span
+        // several segments. Its real timestamp is unknown, so the requested one is reported.
+        let intact_offset = intact.map_or(self.log_end_offset(), |intact| intact.offset);
+        let mut offset = intact_offset;
+        for range in self.damage.ranges().iter().rev() {
+            if range.next_offset == offset {
+                offset = range.first_offset.max(self.local_start_offset());
+            }
+        }
+        if offset >= intact_offset {
             return Ok(intact);
         }
-
-        // The match is newer than requested, or there is none. Damage that ends at the match, or at
-        // the log end, may hide a better one. Its real timestamp is unknown, so the requested one
-        // is reported.
-        let damaged_ranges = self.damage.ranges();
-        let next_offset = intact.map_or(self.log_end_offset(), |intact| intact.offset);
-        let directly_before = damaged_ranges
-            .iter()
-            .filter(|range| range.next_offset == next_offset);
-        let Some(offset) = first_damaged_offset(directly_before, self.local_start_offset()) else {
-            return Ok(intact);
-        };
 
         Ok(Some(FoundTimestamp {
             offset,

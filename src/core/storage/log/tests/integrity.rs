@@ -53,6 +53,24 @@ fn damaged_batches_below_the_recovery_point_are_not_served() {
 }
 
 #[test]
+fn a_lookup_by_timestamp_does_not_skip_damage() {
+    let mut bench = Bench::new(small());
+    for _ in 0..30 {
+        bench.append(1000, &["0123456789", "b"]);
+    }
+    let bases = [0, 1].map(|index| bench.log.segments()[index].base_offset());
+    for base in bases {
+        restart_with_damage(&mut bench, base, "log", |bytes| bytes.fill(0));
+        bench.log.rescan(base).unwrap();
+    }
+
+    for timestamp in [999, 1000] {
+        let found = bench.log.offset_for_timestamp(timestamp, Blocking::Allowed);
+        assert_eq!(found.unwrap().unwrap().offset, 0, "{timestamp}");
+    }
+}
+
+#[test]
 fn the_lost_end_of_a_segment_is_an_error_until_it_is_truncated() {
     for partial_bytes in [0, 30] {
         let (mut bench, bases) = written();
