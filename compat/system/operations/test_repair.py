@@ -523,6 +523,38 @@ def test_apache_kafka_has_the_copy(ctx):
     expect_repaired(cluster[3], numbered(10), original)
 
 
+@pytest.mark.parametrize("leader", [pytest.param("ottla", marks=pytest.mark.ci), "kafka"])
+def test_compacted_replica_is_fetched_again(ctx, leader):
+    """The damaged batch of a follower is a tombstone that the leader has removed, together with the
+    value of its key. The follower replaces its log, so the key stays deleted.
+    """
+    cluster = ProductionCluster(ctx, 3, start=False)
+    cluster[1].kind = leader
+    cluster.start()
+    cluster.create(
+        "t",
+        [1, 2],
+        cleanup_policy="compact",
+        segment_ms=1,
+        delete_retention_ms=0,
+        min_cleanable_dirty_ratio=0,
+        min_compaction_lag_ms=3_600_000,
+    )
+    cluster.write("t", ("deleted", "old"), ("deleted", None), ("kept", "value"))
+    cluster[2].stop()
+    cluster[2].flip_bit("t", 1)
+
+    cluster.alter("t", min_compaction_lag_ms=0)
+    eventually(
+        lambda: cluster.write("t", ("other", "new")) or cluster[1].read("t")[0][:1] == ["value"],
+        "the leader removes the tombstone",
+    )
+    cluster[2].start()
+    cluster.wait_for("t", isr=[1, 2])
+    eventually(lambda: set(cluster[2].read("t")[0]) == {"value", "new"}, "the follower is repaired")
+    assert "replaced a damaged compacted log" in cluster[2].log_text()
+
+
 def test_consumers_wait_for_the_copy(ctx):
     """While the only intact copy is offline, consumers receive no error and no later records, and
     producers continue.
