@@ -183,7 +183,7 @@ fn touches(a: &DamagedRange, b: &DamagedRange) -> bool {
 }
 
 /// Returns the first offset from `log_start` on that is in one of the ranges.
-fn first_damaged_offset<'a>(
+pub(crate) fn first_damaged_offset<'a>(
     damaged_ranges: impl Iterator<Item = &'a DamagedRange>,
     log_start: i64,
 ) -> Option<i64> {
