@@ -427,7 +427,7 @@ fn a_format_before_each_start_refuses_a_damaged_file() {
 fn a_directory_with_logs_and_without_meta_properties_is_refused() {
     let folder = Folder::used();
     fs::remove_file(folder.path("a/meta.properties")).unwrap();
-    folder.assert_refused("meta.properties");
+    folder.assert_refused("Write the file again");
 }
 
 fn truncate_metadata_log(folder: &Folder) {

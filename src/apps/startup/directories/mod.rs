@@ -124,6 +124,7 @@ pub(super) fn plan_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Re
     {
         return Err(not_a_directory_error(config, file).into());
     }
+    check_meta_properties_not_lost(&config.metadata_log_dir)?;
 
     match directories.iter().find(|dir| is_formatted(dir)) {
         Some(formatted_dir) => plan_for_formatted_node(config, source, &directories, formatted_dir),
@@ -268,6 +269,19 @@ fn cluster_id_of_interrupted_format(config: &BrokerConfig, formatted_dir: &Path)
     };
     let belongs_to_node = owner.node_id == config.node_id && !owner.is_of_zookeeper;
     belongs_to_node.then_some(meta.identity.cluster_id)
+}
+
+/// Fails if a node has used the metadata log in `dir`, but `meta.properties` is missing. Formatting
+/// would give a controller a new directory id, with which it cannot vote.
+fn check_meta_properties_not_lost(dir: &Path) -> Result<()> {
+    ensure!(
+        is_formatted(dir) || !dir.join("__cluster_metadata-0/quorum-state").exists(),
+        "No `meta.properties` found in {}, but the directory contains logs. Write the file again: \
+         {}",
+        dir.display(),
+        MetaProperties::REQUIRED_KEYS
+    );
+    Ok(())
 }
 
 /// Fails if a formatted directory has a different cluster id than the one that the container's

@@ -52,6 +52,11 @@ impl Owner {
 }
 
 impl MetaProperties {
+    /// Advice for an operator who has to write the file again.
+    pub const REQUIRED_KEYS: &str = "it needs version=1, node.id, and the cluster.id of the other \
+        nodes. A controller also needs its previous directory.id, which `ottla cluster quorum` \
+        shows";
+
     /// Reads the file. Returns `None` if the directory is not formatted.
     pub fn read(dir: &Path) -> Result<Option<Self>> {
         Ok(read_fields(dir)?.map(|fields| fields.meta))
@@ -69,8 +74,8 @@ impl MetaProperties {
                 Ok(())
             }
             Err(error) => Err(StorageError::Directory(format!(
-                "{error}. Correct the file: it needs version=1, node.id, the cluster.id of the \
-                 other nodes, and its previous directory.id"
+                "{error}. Correct the file: {}",
+                Self::REQUIRED_KEYS
             ))),
         }
     }
