@@ -98,22 +98,13 @@ impl Partition {
     }
 
     /// Truncates records that this node must not keep as a follower. Without leader epochs, the
-    /// point of divergence is unknown, so everything above the high watermark is removed. Syncs the
-    /// remaining records if `flush.messages` requires it.
+    /// point of divergence is unknown, so everything above the high watermark is removed.
     pub(super) fn prepare_to_follow(&self) -> Result<(), StorageError> {
         self.traffic.follow();
 
         let log = self.log.load();
         if log.latest_epoch().is_none() {
             log.truncate_to(log.high_watermark())?;
-        }
-
-        // The leader counts all records below the fetch offset as replicated, including those that
-        // a crash has left unsynced. A replica that cannot sync them leaves the ISR.
-        if log.replicated_end() < log.log_end_offset()
-            && let Err(error) = log.flush()
-        {
-            self.record_failed_write(&error.into());
         }
         Ok(())
     }

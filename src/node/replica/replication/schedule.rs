@@ -9,7 +9,7 @@
 //!
 //! A replica is *unwritable* after a write has failed, usually because its disk is full.
 //!
-//! This module only does the bookkeeping. The caller passes the time in and sends the requests.
+//! This module does not block. The caller passes the time in and sends the requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,6 +28,8 @@ pub(super) const BUSY_WAIT_MAX: Duration = Duration::from_millis(50);
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Delay before an unwritable replica is examined again.
 const UNWRITABLE_DELAY: Duration = Duration::from_millis(500);
+/// Delay before a replica that waits for a sync is examined again.
+const SYNC_DELAY: Duration = Duration::from_millis(20);
 
 /// The partitions of a fetcher, and their state in its fetch session.
 #[derive(Default)]
@@ -377,6 +379,12 @@ impl PartitionState {
             _ if self.partition.is_unwritable() => Decision::Wait(Some(now + UNWRITABLE_DELAY)),
             _ if throttled_until.is_some() && self.partition.is_throttled() => {
                 Decision::Wait(throttled_until)
+            }
+            // A fetch confirms all records below its offset, so `flush.messages` applies first. A
+            // crash, a failed sync or the previous fetcher may have left them unsynced.
+            _ if self.partition.log().replicated_end() < position.offset => {
+                self.partition.start_sync();
+                Decision::Wait(Some(now + SYNC_DELAY))
             }
             _ => Decision::Fetch(position),
         }

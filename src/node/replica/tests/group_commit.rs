@@ -306,21 +306,3 @@ async fn new_leaders_sync_their_log() {
     });
     assert_eq!((gate.arrived(), led.log().recovery_point()), (1, 3));
 }
-
-#[tokio::test]
-async fn new_followers_sync_their_log() {
-    let mut node = TestNode::new(1);
-    node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID, 2])]);
-    node.set_config("t", "flush.messages", "1");
-
-    // Nothing requests the sync of this append, as after a crash.
-    let replica = node.partition(0);
-    append(&replica);
-    assert_eq!(replica.log().recovery_point(), 0);
-
-    node.change(PartitionChangeRecord {
-        leader: 2,
-        ..PartitionChangeRecord::default()
-    });
-    assert_eq!(replica.log().recovery_point(), 1);
-}

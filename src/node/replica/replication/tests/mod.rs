@@ -652,6 +652,35 @@ fn a_replica_that_is_assigned_again_replaces_the_removed_one() {
     );
 }
 
+#[tokio::test]
+async fn a_durable_follower_syncs_its_log_before_it_fetches() {
+    let mut node = TestNode::of_cluster(2, 1, |path| Disk::new(path));
+    node.create_topic("t", TOPIC_ID, vec![partition(&[2, 1], &[2, 1])]);
+    node.set_config("t", "flush.messages", "1");
+
+    // Nothing requests the sync of this append, as after a crash.
+    let follower = node.partition(0);
+    follower
+        .append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
+        .unwrap();
+    node.lead_by(1);
+    let log = follower.log();
+    assert_eq!((log.recovery_point(), log.log_end_offset()), (0, 1));
+
+    let mut schedule = FetchSchedule::default();
+    schedule.add(follower);
+    let mut next_step = || schedule.next(1, Instant::now(), None);
+    assert!(matches!(next_step(), Step::Sleep(Some(_))));
+
+    let fetches = async {
+        while let Step::Sleep(Some(until)) = next_step() {
+            tokio::time::sleep_until(until).await;
+        }
+    };
+    timeout(TIMEOUT, fetches).await.unwrap();
+    assert_eq!(log.recovery_point(), 1);
+}
+
 #[test]
 fn a_throttled_replica_waits_unless_it_is_in_sync() {
     let mut node = TestNode::of_cluster(2, 1, |path| Disk::new(path));
