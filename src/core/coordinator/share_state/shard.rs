@@ -195,6 +195,15 @@ impl ShareStateShard {
                 Ok(Decision::Respond(Response::Summary(summary)))
             }
 
+            // A delayed duplicate must not discard the progress. The leader would then apply
+            // `share.auto.offset.reset` again, which may skip records. A request with an offset is
+            // executed, because Kafka's group coordinator alters offsets within one epoch.
+            StateOperation::Initialize {
+                state_epoch,
+                start_offset: NO_START_OFFSET,
+            } if state.is_some_and(|state| state.current.state_epoch == state_epoch) => {
+                Ok(Decision::Respond(Response::Done))
+            }
             StateOperation::Initialize {
                 state_epoch,
                 start_offset,

@@ -212,7 +212,11 @@ impl Response<'_> {
             };
             let expected = Content::new(asked.state_epoch, asked.start_offset, &[]);
             let key = (request.group_id.clone(), id);
-            self.check_result(&key, epochs, error, |it| it.state.content == expected)?;
+            self.check_result(&key, epochs, error, |Version { state, .. }| {
+                // A duplicate of a request without a start offset keeps the progress.
+                let has_epoch = state.exists() && state.content.state_epoch == asked.state_epoch;
+                state.content == expected || (asked.start_offset < 0 && has_epoch)
+            })?;
         }
         Ok(())
     }
