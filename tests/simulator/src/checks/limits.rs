@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::node::RESTART_BACKOFF;
-use crate::observer::{self, World};
+use crate::observer::{self, Loss, World};
 use crate::report::now;
 
 /// Time after which a node gives up a request to another node, such as Fetch or AlterPartition.
@@ -82,7 +82,8 @@ pub fn is_disturbed() -> bool {
 pub fn may_block_shutdown() -> bool {
     observer::inspect(|world| {
         // A voter that has lost its metadata log cannot vote.
-        let can_vote = |id: &i32| world.process(*id).is_some() && world.loss(*id).is_none();
+        let can_vote =
+            |id: &i32| world.process(*id).is_some() && world.loss(*id) != Some(Loss::Files);
         let has_majority = 2 * voters(world).filter(can_vote).count() > voters(world).count();
         !has_majority || world.kernel.has_faults_of_nodes()
     })
