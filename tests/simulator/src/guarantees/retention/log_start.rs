@@ -19,7 +19,7 @@ use super::{is_excused_by_loss, unless_damaged};
 use crate::guarantees::require;
 use crate::guarantees::tolerances::LOG_START_IS_CHECKPOINTED_LATER;
 use crate::kernel::{Changes, ProcessId, VolumeId};
-use crate::observer::{Exchange, Log, Request, World};
+use crate::observer::{Exchange, Log, Loss, Request, World};
 
 /// The offset with which DeleteRecords names the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -42,6 +42,8 @@ struct Shown {
     offset: i64,
     process: ProcessId,
     since: Duration,
+    /// The part of `offset` that was on disk while the node was down, or 0 if that is unknown.
+    stored: i64,
 }
 
 #[derive(Default)]
@@ -239,6 +241,7 @@ impl LogStarts {
                 offset: start,
                 process,
                 since: world.now,
+                stored: 0,
             };
             self.shown.insert(replica, shown);
         }
@@ -266,7 +269,7 @@ impl LogStarts {
             return Ok(());
         }
 
-        if start < shown.offset && shown.process != exchange.server {
+        if (shown.stored..shown.offset).contains(&start) && shown.process != exchange.server {
             LOG_START_IS_CHECKPOINTED_LATER.count();
             self.shown.remove(&replica);
             return Ok(());
@@ -286,6 +289,18 @@ impl LogStarts {
     /// Forgets the log start offset of a replica that starts again with an empty log.
     pub fn forget(&mut self, replica: Replica) {
         self.shown.remove(&replica);
+    }
+
+    /// Records the log start offsets that the nodes which are down will find on their disks.
+    pub fn record_stored(&mut self, world: &World<'_>) {
+        for (&(partition, node), shown) in &mut self.shown {
+            if world.loss(node) == Some(Loss::Files) {
+                shown.stored = 0;
+            } else if world.process(node).is_none() {
+                let witness = Witness::on_node(world, node, partition);
+                shown.stored = witness.map_or(0, checkpointed_start).min(shown.offset);
+            }
+        }
     }
 
     /// Checks the checkpoint of a log directory that a change marks as cleanly shut down.
@@ -314,6 +329,7 @@ impl LogStarts {
         world: &World<'_>,
         histories: &BTreeMap<TopicIdPartition, History>,
     ) -> Result<()> {
+        self.record_stored(world);
         if world.kernel.has_faults() {
             self.disturbed_at = world.now;
         }
@@ -336,8 +352,8 @@ impl LogStarts {
     }
 }
 
-/// Checks that a log would keep the start offset that it has shown if its node restarted.
-fn check_checkpoint(witness: Witness<'_>, shown: &Shown) -> Result<()> {
+/// Returns the start offset of a log in the checkpoint file, or 0.
+fn checkpointed_start(witness: Witness<'_>) -> i64 {
     let Witness { world, log, .. } = witness;
     let volume = &world.kernel.volumes[log.id.0];
     let checkpoint = volume.root().entries.get("log-start-offset-checkpoint");
@@ -346,7 +362,13 @@ fn check_checkpoint(witness: Witness<'_>, shown: &Shown) -> Result<()> {
 
     let prefix = format!("{} {} ", log.topic, log.partition);
     let entry = text.lines().find_map(|line| line.strip_prefix(&prefix));
-    let checkpointed = entry.and_then(|offset| offset.parse().ok()).unwrap_or(0);
+    entry.and_then(|offset| offset.parse().ok()).unwrap_or(0)
+}
+
+/// Checks that a log would keep the start offset that it has shown if its node restarted.
+fn check_checkpoint(witness: Witness<'_>, shown: &Shown) -> Result<()> {
+    let Witness { world, log, .. } = witness;
+    let checkpointed = checkpointed_start(witness);
     let start = log.local_start_offset().max(checkpointed);
     require!(
         DELETED_RECORDS_DO_NOT_RETURN,

@@ -133,6 +133,7 @@ impl Check for Retention {
                     history.end_binding("a loss on all replicas");
                 }
             }
+            self.starts.record_stored(world);
         }
 
         if volume.name != STORE_VOLUME {
