@@ -34,7 +34,7 @@ use crate::checks::{durability, leaks, must, recovery, replicas};
 use crate::cluster::{CLIENT_ADDRESS, Cluster, any, feature_level, one_in, wait_up_to};
 use crate::guarantees::tolerances::{LOSS_NEEDS_ELR, NO_BLACKOUT_WITH_TIERED_STORAGE};
 use crate::kernel::{self, Process};
-use crate::load::Load;
+use crate::load::{self, Load};
 use crate::plan::{Plan, Seed};
 use crate::report::{self, now};
 use crate::{guarantees, observer};
@@ -114,6 +114,7 @@ async fn simulate(plan: Plan) -> Result<()> {
     let steps_max = STEPS_MAX - if has_ending { ENDING_STEPS } else { 0 };
     while now() < end && kernel::with(|kernel| kernel.steps) < steps_max {
         round(cluster).await?;
+        load::ensure_stream(cluster).await;
         wait_up_to(5).await;
     }
     if has_ending {

@@ -138,6 +138,21 @@ impl Load {
     }
 }
 
+/// Starts another stream if operations have deleted all streams that must keep their records.
+pub async fn ensure_stream(cluster: &'static Cluster) {
+    let streams = &cluster.streams;
+    if streams.borrow().iter().any(|it| !it.may_lose_records.get()) {
+        return;
+    }
+
+    let name = format!("stream{}", fastrand::u32(..));
+    let expires = false;
+    let stream = Stream::start(cluster, &name, expires).await;
+
+    // No operation enables unclean elections for the first stream.
+    streams.borrow_mut().insert(0, stream);
+}
+
 /// Runs the history checker until the load ends. After a finding, its history is in `directory`.
 async fn check_history(
     cluster: &Cluster,
