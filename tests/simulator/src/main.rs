@@ -39,7 +39,7 @@ struct Options {
     /// The seed to repeat.
     #[arg(conflicts_with = "Campaign")]
     seed: Option<u64>,
-    /// Log levels, such as `info,ottla_replica=debug`. `ottla_simulator=trace` shows the file
+    /// Log levels, such as `info,ottla_replica=debug`. `simulator=trace` shows the file
     /// calls.
     #[arg(
         long,
