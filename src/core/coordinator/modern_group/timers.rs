@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::{GroupOutcome, GroupType, Member, MemberState, ModernGroup};
+use super::{GroupOutcome, GroupType, LEAVE_STATIC_EPOCH, Member, MemberState, ModernGroup};
 use crate::machine::{Now, Outcome};
 use crate::shard::GroupShard;
 use crate::timers::Timers;
@@ -115,7 +115,12 @@ impl MemberTimers {
         now: Now,
     ) {
         self.start(Wait::Session, group, &member.id, session_timeout_ms, now);
-        self.update_revocation(group, member, now);
+
+        // A static member that has left during a revocation keeps that state, but has nothing to
+        // revoke any more.
+        if member.epoch != LEAVE_STATIC_EPOCH {
+            self.update_revocation(group, member, now);
+        }
     }
 
     /// Schedules an expired timer again, after a short delay.
