@@ -296,6 +296,11 @@ pub fn fetch_served(
         end_offset: response.diverging_epoch.end_offset,
     };
 
+    // A request may be ahead of the log, which can grow before the response is written.
+    let mut ends = replica.positions.since(exchange.received_at);
+    let was_ahead =
+        diverging.epoch == epoch && position > diverging && ends.any(|end| *end == diverging);
+
     // A leader forgets where an epoch has ended when it deletes that part of its log. The follower
     // then truncates to the log start offset, and gets a snapshot with its next request.
     let log_start = response.log_start_offset;
@@ -304,7 +309,7 @@ pub fn fetch_served(
     } else if common.end_offset <= log_start {
         diverging.end_offset <= log_start
     } else {
-        !is_matching && diverging == common
+        was_ahead || (!is_matching && diverging == common)
     };
     require!(
         QUORUM_LEADER_REPORTS_DIVERGENCE,
