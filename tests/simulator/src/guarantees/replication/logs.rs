@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use ottla_storage::batch::BatchHeader;
+use ottla_storage::batch::control::EndTxn;
 
 use super::brokers::Brokers;
 use super::commits::eligible_replicas;
@@ -163,18 +164,20 @@ impl History {
         let key = (epoch, header.base_offset);
         let process = world.kernel.caller_id();
 
+        let is_recovery = self.is_marker_of_recovery(world, log, batch);
         let writer = *self.writers.entry(epoch).or_insert(process);
         let known = &self.states_of(brokers, process, world.now)[0].partition;
         require!(
             ONLY_THE_LEADER_APPENDS,
-            writer == process && epoch >= known.leader_epoch,
+            (writer == process && epoch >= known.leader_epoch) || is_recovery,
             "{log} has appended {batch} after a restart, or although it knows epoch {}",
             known.leader_epoch
         );
 
         // A leader undoes an append that has failed, and then assigns its offsets again.
         let previous = batch_before(log, header.base_offset);
-        let is_replicated = self.written.get(&key).is_some_and(|it| it.copies.len() > 1);
+        let is_replicated =
+            !is_recovery && self.written.get(&key).is_some_and(|it| it.copies.len() > 1);
         require!(
             LOGS_MATCH,
             !is_replicated && previous.is_none_or(|it| it.header.leader_epoch <= epoch),
@@ -199,6 +202,17 @@ impl History {
         self.written.insert(key, written);
         self.record_known_epoch(process, epoch, world.now);
         Ok(())
+    }
+
+    /// Returns whether an only replica aborts a transaction whose end a power loss may have
+    /// destroyed. It does so in the last epoch of its log, before it leads again.
+    fn is_marker_of_recovery(&self, world: &World<'_>, log: &Log, batch: &Batch) -> bool {
+        let state = self.latest();
+        let process = world.kernel.caller_id();
+        world.loss(log.node) == Some(Loss::UnsyncedData)
+            && state.replicas == [log.node]
+            && self.writers.get(&state.leader_epoch) != Some(&process)
+            && matches!(batch.marker(), Some((EndTxn::Abort, _)))
     }
 
     /// Checks the removal of the batches from `first` on.
