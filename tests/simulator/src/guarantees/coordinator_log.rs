@@ -105,7 +105,7 @@ impl<S: State> CoordinatorLog<S> {
             return Ok(steps);
         }
 
-        for batch in &change.added {
+        for batch in change.added.iter().chain(&change.after_damage) {
             let known = self.batches.get_mut(&Position::after(log, batch));
 
             // A leader uses the offsets of a failed append again. A compaction also changes the

@@ -91,6 +91,8 @@ pub struct Segment {
     pub size_bytes: usize,
     /// Whether an incomplete or damaged batch follows `batches`.
     pub has_invalid_tail: bool,
+    /// The position at which the next append starts, even if it follows damage.
+    append_position: usize,
     /// The [`generation`](crate::kernel::File::generation) of the file when it was read.
     generation: u64,
 }
@@ -221,7 +223,7 @@ impl Log {
                 Some(index) => vanished.remove(index),
                 None => Segment::empty(base_offset, inode, file.generation),
             };
-            difference.added.extend(segment.read_more(file.written()));
+            segment.read_more(file.written(), &mut difference);
             self.segments.push(segment);
         }
 
@@ -275,18 +277,29 @@ impl Segment {
             batches: Vec::new(),
             size_bytes: 0,
             has_invalid_tail: false,
+            append_position: 0,
             generation,
         }
     }
 
-    /// Adds the batches that were appended to the file, and returns them.
-    fn read_more(&mut self, content: &[u8]) -> Vec<Batch> {
+    /// Adds the batches that were appended to the file, and reports them in `difference`.
+    fn read_more(&mut self, content: &[u8], difference: &mut Difference) {
+        let size_of = |batches: &[Batch]| batches.iter().map(|it| it.bytes.len()).sum::<usize>();
         let added = parse_batches(&content[self.size_bytes..]);
-        self.size_bytes += added.iter().map(|batch| batch.bytes.len()).sum::<usize>();
+
+        if added.is_empty() && self.has_invalid_tail {
+            let appended = parse_batches(content.get(self.append_position..).unwrap_or_default());
+            self.append_position += size_of(&appended);
+            difference.after_damage.extend(appended);
+        } else {
+            self.append_position = content.len();
+        }
+
+        self.size_bytes += size_of(&added);
         self.has_invalid_tail = self.size_bytes < content.len();
 
         self.batches.extend_from_slice(&added);
-        added
+        difference.added.extend(added);
     }
 
     /// Detaches a segment from its file, which may no longer exist.
@@ -302,6 +315,7 @@ impl Segment {
 #[derive(Default)]
 struct Difference {
     added: Vec<Batch>,
+    after_damage: Vec<Batch>,
     removed: Vec<Segment>,
 }
 
@@ -326,6 +340,8 @@ pub struct LogChange {
     /// both added and removed; one that it has only copied is neither.
     pub added: Vec<Batch>,
     pub removed: Vec<Batch>,
+    /// The batches that were appended to a segment with damage. `log` lacks them until its repair.
+    pub after_damage: Vec<Batch>,
     /// The previous content of the segments that were deleted, truncated or replaced.
     pub old_segments: Vec<Segment>,
 }
@@ -347,6 +363,7 @@ impl LogChange {
             is_gone: false,
             added,
             removed,
+            after_damage: difference.after_damage,
             old_segments: difference.removed,
         }
     }
@@ -472,6 +489,7 @@ impl Logs {
             }
 
             let has_changed = !difference.added.is_empty()
+                || !difference.after_damage.is_empty()
                 || !difference.removed.is_empty()
                 || before != (log.topic_id, log.segments.len());
             if has_changed {
@@ -497,6 +515,7 @@ impl Logs {
         for (_, mut log) in missing {
             let difference = Difference {
                 added: Vec::new(),
+                after_damage: Vec::new(),
                 removed: std::mem::take(&mut Arc::make_mut(&mut log).segments),
             };
             changes.push(LogChange {

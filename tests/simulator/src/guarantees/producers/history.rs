@@ -116,7 +116,7 @@ impl History {
         }
 
         let mut originals = Vec::new();
-        for batch in &change.added {
+        for batch in change.added.iter().chain(&change.after_damage) {
             let header = &batch.header;
             let position = (partition, header.last_offset(), header.leader_epoch);
             let known = self.positions.get(&position).copied();

@@ -281,15 +281,19 @@ impl Retention {
         let is_append = change.added.first().is_some_and(|first| {
             first.header.base_offset >= active_base && change.removed.is_empty()
         });
-        let Some(history) = self.histories.get_mut(&id).filter(|_| is_append) else {
+        let Some(history) = self.histories.get_mut(&id) else {
             return Ok(());
         };
 
-        if history.is_binding && history.limits.is_compacted {
+        if is_append && history.is_binding && history.limits.is_compacted {
             unless_damaged(world, log, compaction::check_skipped(history, change))?;
         }
 
-        let mut new = change.added.clone();
+        let mut new = if is_append {
+            change.added.clone()
+        } else {
+            change.after_damage.clone()
+        };
         new.retain(|batch| history.append(batch, &self.clocks));
         for batch in &new {
             self.check_origin(log, id, batch)?;
