@@ -239,7 +239,7 @@ impl History {
     }
 
     /// Returns whether a log has no hole. A broker keeps the batches after a hole and appends to
-    /// them, but the observer does not see those in the same segment.
+    /// them, but a [`Log`] lacks those in the same segment.
     pub fn is_intact(&self, log: &Log) -> bool {
         let is_readable = log.segments.iter().all(|it| !it.has_invalid_tail);
         is_readable && (self.is_compacted || contiguous_end(log) == log.end_offset())

@@ -27,7 +27,7 @@ impl History {
         self.log_ids.insert(change.log.id);
 
         if change.cause == Cause::Node {
-            for batch in &change.added {
+            for batch in change.added.iter().chain(&change.after_damage) {
                 self.check_added(world, brokers, change, batch)?;
             }
         }
@@ -72,8 +72,9 @@ impl History {
 
         let leader = self.leader_of(header.leader_epoch);
         let is_empty = header.record_count == 0;
+        let is_append = change.is_append() || !change.after_damage.is_empty();
         // A follower also fetches the abort markers that its leader has put into a dropped range.
-        let may_be_repair = if change.is_append() {
+        let may_be_repair = if is_append {
             self.is_dropped(header) && header.leader_epoch < self.latest().leader_epoch
         } else {
             self.may_be_affected(log.node, header)
@@ -95,7 +96,7 @@ impl History {
 
         // A repair replaces lost records by empty batches and markers. Other unknown batches are
         // appends of their leader that a hole has hidden.
-        let is_replacement = is_empty || (header.is_control() && !change.is_append());
+        let is_replacement = is_empty || (header.is_control() && !is_append);
         if is_replacement {
             require!(
                 ONLY_UNCOMMITTED_RECORDS_ARE_DROPPED,
