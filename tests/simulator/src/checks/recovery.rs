@@ -19,7 +19,6 @@ use ottla_client::{Client, NewTopic, Producer, ProducerSettings};
 use ottla_client_operations::balancer::{Directive, read_directives};
 use ottla_client_operations::health::{Health, State};
 use ottla_client_operations::repairs;
-use ottla_client_operations::replica_comparison::Difference;
 use tokio::time::sleep;
 use tracing::info;
 
@@ -161,11 +160,10 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     // Without ELR, the controller has elected leaders without comparing their logs.
     let lacks_elr = feature_level("eligible.leader.replicas.version").await? == 0;
 
-    let is_tolerated = |difference: &Difference| {
-        let offsets = &difference.offsets;
-        let has_range = dropped.contains(&(offsets.topic.clone(), offsets.partition));
+    let is_tolerated = |topic: &str, partition: i32| {
+        let has_range = dropped.contains(&(topic.to_owned(), partition));
         let may_differ = lacks_elr || (has_range && tombstones_expire);
-        COMPACTED_REPLICAS_DIFFER_AFTER_BLACKOUT.excuses(may_differ && is_compacted(&offsets.topic))
+        COMPACTED_REPLICAS_DIFFER_AFTER_BLACKOUT.excuses(may_differ && is_compacted(topic))
     };
     super::replicas::compare_batches(is_tolerated)
         .await

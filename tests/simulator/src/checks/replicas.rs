@@ -20,6 +20,7 @@ use ottla_client_operations::replica_comparison::{Difference, compare};
 use super::{must, recovery};
 use crate::cluster::{any, any_result, client_config, connect};
 use crate::load::is_compacted;
+use crate::observer::{self, Log};
 use crate::report::fail;
 
 const FETCH_MAX: Duration = Duration::from_secs(30);
@@ -212,7 +213,7 @@ pub async fn check_all() -> Result<()> {
         }
     }
 
-    compare_batches(|_| false).await
+    compare_batches(|_, _| false).await
 }
 
 /// Checks that two replicas of a partition have the same records.
@@ -235,13 +236,17 @@ fn compare_records(topic: &str, first: &Content, second: &Content) -> Result<()>
     Ok(())
 }
 
-/// Checks that `ottla scrub --compare` finds only differences that `is_tolerated` accepts.
-pub async fn compare_batches(is_tolerated: impl Fn(&Difference) -> bool) -> Result<()> {
+/// Checks that `ottla scrub --compare` finds differences only in the topics and partitions that
+/// `may_differ` accepts.
+pub async fn compare_batches(may_differ: impl Fn(&str, i32) -> bool) -> Result<()> {
     let client = connect().await?;
     let topics = client.all_topics().await?;
 
     let comparison = must("compare the replicas", async || {
-        let comparison = compare(&client, &topics).await?;
+        let mut comparison = compare(&client, &topics).await?;
+        comparison.unchecked.retain(|reason| {
+            !partition_ending_in_gap(reason).is_some_and(|(topic, index)| may_differ(&topic, index))
+        });
         ensure!(
             comparison.unchecked.is_empty(),
             "{:?}",
@@ -250,6 +255,8 @@ pub async fn compare_batches(is_tolerated: impl Fn(&Difference) -> bool) -> Resu
         Ok(comparison)
     })
     .await;
+
+    let is_tolerated = |it: &Difference| may_differ(&it.offsets.topic, it.offsets.partition);
     ensure!(
         comparison.differences.iter().all(is_tolerated),
         "replicas differ: {}",
@@ -259,6 +266,29 @@ pub async fn compare_batches(is_tolerated: impl Fn(&Difference) -> bool) -> Resu
     recovery::check_scrub()
         .await
         .context("the last scrub has findings")
+}
+
+/// Returns the partition of a replica that is unchecked because it has no batches at its last
+/// offsets. A truncation into compacted offsets leaves such a gap until the next append.
+fn partition_ending_in_gap(reason: &str) -> Option<(String, i32)> {
+    let place = reason.strip_suffix(": the broker returns no records")?;
+    let ends_there = |log: &&Log| {
+        let Log {
+            topic,
+            partition,
+            node,
+            ..
+        } = log;
+        let last = log.batches().next_back();
+        let end = last.map_or(0, |batch| batch.header.next_offset());
+        place == format!("{topic}-{partition} on broker {node} from offset {end}")
+            && log.segments.iter().all(|it| !it.has_invalid_tail)
+    };
+
+    observer::inspect(|world| {
+        let log = world.logs.iter().find(ends_there)?;
+        Some((log.topic.clone(), log.partition))
+    })
 }
 
 /// Describes a key at which two maps differ, if there is one.
