@@ -185,6 +185,13 @@ const ROTATING_WORKLOADS: [[Workload; 2]; 4] = [
     [Workload::ShareGroup, Workload::ReplicaProbes],
     [Workload::StreamsGroup, Workload::Administrator],
 ];
+/// The workloads with the most states, which get more seeds than their turns.
+const FURTHER_WORKLOADS: [Option<Workload>; 4] = [
+    Some(Workload::GroupMembers),
+    Some(Workload::Ledger),
+    None,
+    None,
+];
 /// The workloads that check their results from the outside.
 const END_TO_END_WORKLOADS: [Workload; 4] = [
     Workload::GroupConsumers,
@@ -199,6 +206,7 @@ fn choose_workloads(seed: Seed, is_tiered: bool) -> Vec<Workload> {
     let turn = seed.0 as usize % ROTATING_WORKLOADS.len();
     let mut chosen = BTreeSet::from(ROTATING_WORKLOADS[turn]);
     chosen.insert(seed.choose("workload", ROTATING_WORKLOADS.as_flattened()));
+    chosen.extend(seed.choose("further workload", &FURTHER_WORKLOADS));
 
     if seed.enables("end-to-end checks") {
         chosen.insert(seed.choose("end-to-end workload", &END_TO_END_WORKLOADS));
@@ -258,7 +266,7 @@ impl Layout {
     /// Returns a layout that stays available and loses nothing if any one node fails.
     fn for_production(seed: Seed) -> Self {
         Self {
-            brokers: seed.choose("brokers", &[3, 3, 4, 4, 4, 4, 5, 5]),
+            brokers: seed.choose("brokers", &[3, 3, 3, 3, 4, 4, 4, 5]),
             voters: seed.choose("voters", &[3, 3, 3, 3, 5]),
             replication_factor: 3,
             min_isr: 2,
@@ -267,7 +275,7 @@ impl Layout {
 
     fn any(seed: Seed) -> Self {
         Self {
-            brokers: seed.choose("brokers", &[1, 2, 2, 3, 3, 3, 3, 3, 4, 4, 5, 6, 7]),
+            brokers: seed.choose("brokers", &[1, 2, 2, 2, 2, 3, 3, 3, 3, 3, 4, 5, 7]),
             voters: seed.choose("voters", &[1, 1, 2, 3, 3, 3, 3, 5]),
             replication_factor: seed.choose("replication factor", &[1, 2, 2, 3, 3, 3, 3, 4]),
             min_isr: seed.choose("min ISR", &[1, 1, 2, 2]),
@@ -301,18 +309,24 @@ impl Plan {
         } else {
             &["3.7", "3.9", "4.0", "4.1"]
         };
-        let is_old = seed.choose("old release", &[false, false, false, true]);
 
-        let is_tiered = seed.choose("tiered", &[false, false, true]);
+        // The period has no common divisor with that of the workloads.
+        let is_tiered = seed.0.is_multiple_of(3);
+        let workloads = choose_workloads(seed, is_tiered);
+        let needs_latest =
+            |it: &Workload| matches!(it, Workload::ShareGroup | Workload::StreamsGroup);
+        let is_old = seed.enables("old release") && !workloads.iter().any(needs_latest);
+
         let (pause_ms, duration_s) = seed.choose(
             "pace",
             &[
-                (100, 120),
-                (100, 120),
-                (300, 240),
-                (300, 240),
-                (300, 240),
-                (1000, 400),
+                (100, 300),
+                (100, 300),
+                (300, 500),
+                (300, 500),
+                (300, 500),
+                (300, 500),
+                (1000, 600),
                 (3000, 900),
             ],
         );
@@ -331,7 +345,7 @@ impl Plan {
             min_isr,
             is_durable: seed.choose("durable", &[false, false, true]),
             is_tiered,
-            workloads: choose_workloads(seed, is_tiered),
+            workloads,
             pause: Duration::from_millis(pause_ms),
             duration: Duration::from_secs(duration_s),
             fault_duration_max_s: seed.choose("fault duration", &[15, 30, 30, 70]),

@@ -95,10 +95,10 @@ impl Load {
             let has_share_groups = feature_level("share.version").await? > 0;
             load.spawn(groups::run(cluster, has_consumer_groups, has_share_groups));
         }
-        if plan.runs(Workload::ShareGroup) && feature_level("share.version").await? > 0 {
+        if plan.runs(Workload::ShareGroup) {
             load.spawn(share::run(cluster));
         }
-        if plan.runs(Workload::StreamsGroup) && feature_level("streams.version").await? > 0 {
+        if plan.runs(Workload::StreamsGroup) {
             load.spawn(streams::run(cluster));
         }
 
