@@ -71,10 +71,9 @@ pub enum Verdict {
     Retry,
 }
 
-/// Returns a random time for which a member runs. Seeds with a slow pace have fewer rebalances.
-pub fn lifetime(cluster: &Cluster) -> Result<Duration> {
-    let unit = cluster.plan.pause.max(Duration::from_millis(300));
-    Ok(unit * any([20, 60, 200])?)
+/// Returns a random time for which a member runs.
+pub fn lifetime() -> Result<Duration> {
+    any([6, 18, 60]).map(Duration::from_secs)
 }
 
 /// Returns true with a probability of `1 / count`, but never after the load has ended. The groups

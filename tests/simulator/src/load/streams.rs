@@ -39,13 +39,20 @@ const STATELESS: &str = "1";
 const INPUT_TOPIC: &str = "app-input";
 const CHANGELOG_TOPIC: &str = "app-changelog";
 const REPARTITION_TOPIC: &str = "app-repartition";
-const PARTITIONS: i32 = 3;
+const PARTITIONS: i32 = 5;
 
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The process and the instance id of each concurrent member.
-const THREADS: [(&str, Option<&str>); 4] =
-    [("a", None), ("a", None), ("b", None), ("c", Some("static"))];
+/// The process and the instance id of each concurrent member. Most members share a process, so
+/// that a task often leaves one of them while its standby moves to another.
+const THREADS: [(&str, Option<&str>); 6] = [
+    ("a", None),
+    ("a", None),
+    ("a", None),
+    ("b", None),
+    ("b", None),
+    ("c", Some("static")),
+];
 
 /// Returns all tasks of the topology.
 pub fn all_tasks() -> Tasks {
@@ -123,7 +130,7 @@ impl Application {
     /// Runs a new member for a random time.
     async fn run_member(&self, thread: usize) -> Result<()> {
         let cluster = self.cluster;
-        let end = Instant::now() + lifetime(cluster)?;
+        let end = Instant::now() + lifetime()?;
         let mut member = Member::new(cluster, thread).await?;
 
         while !self.is_done.get() && (Instant::now() < end || !cluster.has_load.get()) {

@@ -35,7 +35,7 @@ const OVERTIME: Duration = Duration::from_secs(7);
 /// Runs a new member for a random time.
 pub async fn run(queue: &Queue) -> Result<()> {
     let cluster = queue.cluster;
-    let end = Instant::now() + lifetime(cluster)?;
+    let end = Instant::now() + lifetime()?;
     let mut member = Member::new(queue).await?;
 
     while !queue.is_done.get() && (Instant::now() < end || !cluster.has_load.get()) {
