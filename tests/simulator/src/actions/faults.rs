@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use futures::future::join_all;
+use futures::future::{join_all, select_all};
 use tokio::time::sleep;
 use tracing::info;
 
@@ -60,6 +60,28 @@ pub async fn crash_at_file_call(cluster: &Cluster) -> Result<()> {
         .map(|node| crash_repeatedly(node, harmless_crash(cluster, node)));
     let has_crashed = join_all(crashes).await;
     ensure!(has_crashed.contains(&true), "no crash point was reached");
+    Ok(())
+}
+
+/// Crashes the first node that reaches a crash point, a few times in a row. Each node restarts at
+/// once, so this tests many recoveries in a short time.
+pub async fn interrupt_file_changes(cluster: &Cluster) -> Result<()> {
+    for _ in 0..fastrand::u8(1..=3) {
+        // A node that is starting would always be the first, because all its calls are rare.
+        let nodes = cluster.nodes_where(Node::is_ready);
+        ensure!(!nodes.is_empty(), "no node is ready");
+
+        for node in &nodes {
+            node.set_pending_crash(Some(harmless_crash(cluster, node)));
+        }
+        let limit = Duration::from_secs(8);
+        select_all(nodes.iter().map(|node| Box::pin(node.ends_within(limit)))).await;
+        for node in &nodes {
+            node.set_pending_crash(None);
+        }
+
+        wait_up_to(8).await;
+    }
     Ok(())
 }
 

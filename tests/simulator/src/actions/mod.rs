@@ -32,7 +32,7 @@ pub struct Action {
     function: fn(&'static Cluster) -> LocalBoxFuture<'static, Result<()>>,
 }
 
-/// Lists functions of modules as actions with the same names.
+/// Lists functions of modules as actions with the same names. A repeated one is chosen more often.
 macro_rules! actions {
     ($($module:ident: $($name:ident),* $(,)?);*) => {
         &[$($(Action {
@@ -54,13 +54,15 @@ pub const FAULTS: &[Action] = actions![faults:
 
 /// The faults and operations that move a role to another node within seconds.
 pub const FAILOVERS: &[Action] = actions![failovers:
-    quorum_leader, partition_leader, rejoining_replica, coordinator, swap_leaders,
+    quorum_leader, partition_leader, rejoining_replica, coordinator, swap_leaders;
+    faults: interrupt_file_changes, interrupt_file_changes;
+    quorum: isolate_quorum_leader, competing_candidates,
 ];
 
 /// Faults and mistakes that destroy data of one node. They start in a healthy cluster, one at a
 /// time.
 pub const LOSSES: &[Action] = actions![losses:
-    power_loss, partial_blackout,
+    power_loss, power_loss, power_loss, power_loss, partial_blackout, partial_blackout,
     damaged_files, failing_segments, missing_files, missing_partitions, returned_files,
     empty_volume, old_volume, empty_controllers,
 ];

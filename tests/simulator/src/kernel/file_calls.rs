@@ -147,11 +147,16 @@ fn volume_name(volume: VolumeId) -> String {
 /// Nearly all calls are appends, so a uniform choice of crash points would hardly ever interrupt a
 /// rare step, such as the renames at the end of a compaction. A step is therefore identified by a
 /// pair of consecutive calls, and its n-th occurrence is a crash point with a probability of
-/// 1 / (4 n).
+/// 1 / (4 n). A rename or a removal is a step of a change of several files, which the next start
+/// has to complete or undo, so its probability is 1 / n.
 fn crash_if_due(call: FileCall, location: &Location<'_>) {
     let crash = with(|kernel| {
         let occurrences = kernel.count_call_pair(call, location);
-        let is_crash_point = kernel.random.u32(..4 * occurrences) == 0;
+        let rarity = match call {
+            FileCall::Rename | FileCall::Remove => 1,
+            _ => 4,
+        };
+        let is_crash_point = kernel.random.u32(..rarity * occurrences) == 0;
         if is_crash_point {
             kernel.caller().pending_crash
         } else {
