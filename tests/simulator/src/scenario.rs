@@ -193,10 +193,10 @@ async fn round(cluster: &'static Cluster) -> Result<()> {
 /// Runs one failover after the other, concurrently with a few other actions.
 async fn run_failovers(cluster: &'static Cluster) -> Result<()> {
     let mut others = choose(cluster, FAULTS, 0..=1);
-    others.extend(choose(cluster, OPERATIONS, 0..=4));
+    others.extend(choose(cluster, OPERATIONS, 1..=6));
 
     let failovers = async {
-        for action in choose(cluster, FAILOVERS, 3..=6) {
+        for action in choose(cluster, FAILOVERS, 4..=8) {
             action.run(cluster).await;
             wait_up_to(6).await;
         }

@@ -13,12 +13,12 @@ use kafka_protocol::messages::ApiKey;
 use ottla_base::TopicPartition;
 use ottla_base::ids::{CONSUMER_OFFSETS_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
 use ottla_client::Election;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use super::impairments::Impairment;
 use super::messages::{self, Protocol};
-use crate::cluster::{Cluster, any, connect, one_in, some, wait_up_to};
+use crate::cluster::{Cluster, any, connect, connect_to, one_in, some, wait_up_to};
 use crate::injector::{self, Hit, Moment, Target, Trap};
 use crate::observer::{self, World};
 use crate::report::now;
@@ -285,6 +285,41 @@ impl Role {
         wait_up_to(6).await;
         Ok(())
     }
+}
+
+/// Moves all leaderships away from a broker that receives no metadata. Its clients and the other
+/// brokers still reach it, so its writes as a leader or a coordinator are fenced or time out.
+pub async fn depose_unaware_leader(cluster: &Cluster) -> Result<()> {
+    let quorum_leader = observer::inspect(injector::quorum_leader);
+    let node = any(cluster.nodes_where(|it| it.is_broker && Some(it.id) != quorum_leader))?;
+    let others = cluster.nodes_where(|it| it.is_broker && it.id != node.id);
+    ensure!(
+        cluster.plan.replication_factor > 1,
+        "there are no followers"
+    );
+
+    let client = connect_to(&others).await?;
+    let topics = client.all_topics().await?;
+    let all = topics.iter().flat_map(|topic| topic.named_partitions());
+    let led = all.filter(|(_, partition)| partition.leader == Some(node.id));
+    let led: Vec<_> = led.map(|(name, _)| name).collect();
+    ensure!(!led.is_empty(), "{} leads no partition", node.name);
+
+    // The broker is cut off only after the change of the order, which it may have to forward.
+    let mut targets = shuffled_replicas(&led);
+    for replicas in targets.values_mut().flatten() {
+        replicas.sort_by_key(|id| *id == node.id);
+    }
+    let allow_replication_factor_change = false;
+    client
+        .reassign(&targets, allow_replication_factor_change)
+        .await?;
+
+    let _cut = Impairment::CutFromControllers.apply(cluster, node).await;
+    let duration = Duration::from_secs(any([4, 8, 14])?);
+    let election = client.elect_leaders(Election::Preferred, Some(&led));
+    let _ = tokio::join!(timeout(duration, election), sleep(duration));
+    Ok(())
 }
 
 /// Changes the leaders of some partitions several times, by preferred elections after a change of

@@ -54,7 +54,9 @@ pub const FAULTS: &[Action] = actions![faults:
 
 /// The faults and operations that move a role to another node within seconds.
 pub const FAILOVERS: &[Action] = actions![failovers:
-    quorum_leader, partition_leader, rejoining_replica, coordinator, swap_leaders;
+    quorum_leader, partition_leader, rejoining_replica, coordinator, swap_leaders,
+    depose_unaware_leader;
+    replication: stall_replication;
     faults: interrupt_file_changes, interrupt_file_changes;
     quorum: isolate_quorum_leader, competing_candidates,
 ];

@@ -1,5 +1,5 @@
 //! Actions that cut the replication between brokers, while these still reach the controller and the
-//! clients. They use a partition of the probe topic.
+//! clients. Most use a partition of the probe topic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,10 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
-use super::faults::with_rules;
+use super::failovers::swap_leaders;
+use super::faults::{LinkRules, with_rules};
 use crate::checks::recovery::PROBE_TOPIC;
-use crate::cluster::{Cluster, any, any_result, connect};
+use crate::cluster::{Cluster, any, any_result, connect, one_in};
 use crate::guarantees::require;
 use crate::kernel::{Effect, Rule};
 use crate::load::{ACKS_ALL, Probe};
@@ -49,6 +50,23 @@ fn cut_replication(cluster: &Cluster, brokers: &[i32]) -> Rule {
         port: Some(BROKER_PORT),
         effect: Effect::Reject,
     }
+}
+
+/// Stops all replication, sometimes beyond the write timeout of the coordinators. Afterwards, the
+/// waiting writes of all workloads are either committed late, or truncated by new leaders.
+pub async fn stall_replication(cluster: &Cluster) -> Result<()> {
+    ensure!(
+        cluster.plan.replication_factor > 1,
+        "there are no followers"
+    );
+    let brokers: Vec<_> = cluster.brokers().iter().map(|node| node.id).collect();
+
+    let _cut = LinkRules::add(vec![cut_replication(cluster, &brokers)]);
+    sleep(Duration::from_secs(any([1, 2, 7])?)).await;
+    if !one_in(3) {
+        swap_leaders(cluster).await?;
+    }
+    Ok(())
 }
 
 /// Passes the leadership around within an ISR whose members cannot fetch. Each leader writes its

@@ -73,7 +73,7 @@ struct Member<'a> {
     assigned: Vec<i32>,
 
     topic_id: Uuid,
-    /// Stays the same until a request fails, so members keep fetching from a former leader.
+    /// Is refreshed at random, so some members use a former leader and others its successor.
     leaders: BTreeMap<i32, i32>,
     /// The next session epoch for each broker with which the member has a session.
     sessions: BTreeMap<i32, i32>,
@@ -172,7 +172,7 @@ impl<'a> Member<'a> {
     }
 
     async fn leader(&mut self, partition: i32) -> Option<i32> {
-        if !self.leaders.contains_key(&partition) {
+        if !self.leaders.contains_key(&partition) || self.misbehaves(8) {
             let topic = self.connections.client.topic(TOPIC).await.ok()?;
             self.topic_id = topic.id;
             let leader = topic.partition(partition)?.leader?;
