@@ -14,6 +14,7 @@ mod source;
 mod states;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -46,8 +47,9 @@ struct ShareGroups {
     states: CoordinatorLog<Stored>,
     partitions: BTreeMap<TopicIdPartition, SharePartition>,
     sessions: BTreeMap<(ProcessId, String), Session>,
-    /// The arrival of each fetch that may have acquired records without a response, by request id.
-    unanswered_fetches: BTreeMap<u64, Duration>,
+    /// The fetches that may have acquired records without a response, by request id. Each has its
+    /// process, and the time from its arrival until it can no longer have run.
+    unanswered_fetches: BTreeMap<u64, (ProcessId, Range<Duration>)>,
     /// Times at which each process has responded to the group, at least a second apart.
     activity: BTreeMap<ProcessId, Vec<Duration>>,
 }
@@ -61,7 +63,8 @@ impl Check for ShareGroups {
         let key = (world.kernel.caller_id(), call.member_id.clone());
         self.sessions.entry(key).or_default().received(&call);
         if request.is(ApiKey::ShareFetch) {
-            self.unanswered_fetches.insert(request.id, world.now);
+            let fetch = (world.kernel.caller_id(), world.now..world.now + FETCH_MAX);
+            self.unanswered_fetches.insert(request.id, fetch);
         }
         for id in call.acknowledgements.keys() {
             partition(&mut self.partitions, *id).received(world.now, request, &call);
@@ -118,6 +121,12 @@ impl Check for ShareGroups {
 
     /// Judges the claims that are old enough.
     fn tick(&mut self, world: &World<'_>) -> Result<()> {
+        for (process, time) in self.unanswered_fetches.values_mut() {
+            if world.kernel.processes[*process].has_ended {
+                time.end = time.end.min(world.now);
+            }
+        }
+
         for (id, partition) in &mut self.partitions {
             let claims = &mut partition.claims;
             for claim in claims.extract_if(.., |claim| claim.at + VERDICT_DELAY <= world.now) {
@@ -125,9 +134,10 @@ impl Check for ShareGroups {
                 let append = appends.get(appends.partition_point(|(end, _)| *end <= claim.offset));
                 let appended_at = append.map_or(claim.at, |(_, at)| *at);
 
-                let relevant = appended_at.saturating_sub(FETCH_MAX)..=claim.at;
                 let fetches = self.unanswered_fetches.values();
-                let unseen = fetches.filter(|at| relevant.contains(at)).count();
+                let unseen = fetches
+                    .filter(|(_, time)| time.start <= claim.at && appended_at <= time.end)
+                    .count();
                 let record = partition.records.get(&claim.offset);
                 let seen = record.map_or(0, |record| record.deliveries.len());
                 ensure!(
@@ -227,7 +237,7 @@ fn check_acknowledgements(
     match (reply.error, result) {
         (Some(ErrorCode::None), Some(ErrorCode::None)) => {
             for &(offset, kind) in &response.call.acknowledgements[&id] {
-                partition.check_confirmed(response, offset, kind);
+                partition.check_confirmed(response, offset, kind)?;
             }
         }
         (

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use ottla_base::TopicIdPartition;
 
 use super::records::{Attempt, Confirmation, Delivery, FINAL_KINDS, Record};
@@ -195,13 +195,8 @@ impl SharePartition {
     /// leader when the request arrived. An election is not enough, because the node may lag.
     fn has_loaded_after(&self, response: &Response<'_>, confirmation: Confirmation) -> bool {
         let exchange = response.exchange;
-        let images = response.world.metadata.images().iter();
-        let own_epochs: BTreeSet<_> = images
-            .filter_map(|(_, image)| image.partition(TOPIC, self.id.partition))
-            .filter(|state| state.leader == exchange.request.receiver)
-            .map(|state| state.leader_epoch)
-            .filter(|epoch| *epoch > confirmation.leader_epoch)
-            .collect();
+        let mut own_epochs = self.epochs_of_responder(response);
+        own_epochs.retain(|epoch| *epoch > confirmation.leader_epoch);
 
         let versions = response.states.appended_since(&self.key, Duration::ZERO);
         let mut earlier = versions.filter(|it| it.appended_at < exchange.received_at);
@@ -209,7 +204,23 @@ impl SharePartition {
     }
 
     /// Checks an acknowledgement that the leader has confirmed.
-    pub fn check_confirmed(&mut self, response: &Response<'_>, offset: i64, kind: i8) {
+    pub fn check_confirmed(
+        &mut self,
+        response: &Response<'_>,
+        offset: i64,
+        kind: i8,
+    ) -> Result<()> {
+        let is_held = self.certain_lock(response, offset).is_some_and(|delivery| {
+            let mut later = response
+                .states
+                .appended_since(&self.key, delivery.received_at);
+            !later.any(|it| {
+                let epoch = it.state.leader_epoch;
+                epoch != it.before().leader_epoch
+                    && self.epochs_of_responder(response).contains(&epoch)
+            })
+        });
+
         let exchange = response.exchange;
         let request_id = exchange.request.id;
         let record = self.records.entry(offset).or_default();
@@ -219,11 +230,16 @@ impl SharePartition {
         }
 
         let Err((guarantee, description)) = apply(response, &self.key, record, offset, kind) else {
-            return;
+            return Ok(());
         };
         if response.session.is_ambiguous {
-            return;
+            return Ok(());
         }
+        ensure!(
+            !is_held,
+            "{}: offset {offset} {description}",
+            guarantee.name
+        );
 
         // The leader confirms any acknowledgement below its start offset. That may be ahead of the
         // stored one, but only by finished records.
@@ -236,6 +252,29 @@ impl SharePartition {
             self.claim_finished(world, earlier, Some(request_id), guarantee, description);
         }
         self.claim_finished(world, offset, Some(request_id), guarantee, description);
+        Ok(())
+    }
+
+    /// Returns the delivery by which the member has held a record until the response, unless the
+    /// leader has loaded the state again.
+    fn certain_lock(&self, response: &Response<'_>, offset: i64) -> Option<&Delivery> {
+        let exchange = response.exchange;
+        let record = self.records.get(&offset)?;
+        let delivery = &record.deliveries[record.lock_of(&response.call.member_id, exchange)?];
+        record.last_renewal(delivery, exchange.request.id)?;
+
+        let has_same_session = delivery.generation == response.session.generation;
+        (has_same_session && exchange.responded_at < delivery.locked_until).then_some(delivery)
+    }
+
+    /// Returns the leader epochs in which the responding node has led the partition.
+    fn epochs_of_responder(&self, response: &Response<'_>) -> BTreeSet<i32> {
+        let images = response.world.metadata.images().iter();
+        images
+            .filter_map(|(_, image)| image.partition(TOPIC, self.id.partition))
+            .filter(|state| state.leader == response.exchange.request.receiver)
+            .map(|state| state.leader_epoch)
+            .collect()
     }
 
     /// Claims that a record has used up its deliveries, unless it is aborted, or a request other
@@ -286,17 +325,11 @@ impl SharePartition {
             });
 
         let is_held = |offset: &i64| {
-            let record = self.records.get(offset)?;
-            let delivery = &record.deliveries[record.lock_of(&call.member_id, exchange)?];
-            record.last_renewal(delivery, exchange.request.id)?;
-            Some(
-                self.is_remembered(delivery)
-                    && delivery.generation == session.generation
-                    && exchange.responded_at < delivery.locked_until,
-            )
+            let lock = self.certain_lock(response, *offset);
+            lock.is_some_and(|delivery| self.is_remembered(delivery))
         };
         let mut offsets = call.acknowledgements[&self.id].iter();
-        let holds_all = offsets.all(|(offset, _)| is_held(offset) == Some(true));
+        let holds_all = offsets.all(|(offset, _)| is_held(offset));
         require!(
             SHARE_HOLDER_CAN_ACKNOWLEDGE,
             !holds_all || !has_loaded || session.is_ambiguous,
