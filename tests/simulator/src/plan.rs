@@ -125,6 +125,11 @@ const FREQUENT_CLEANUP: [(&str, &str); 4] = [
     ("log.retention.check.interval.ms", "2000"),
     ("remote.log.manager.task.interval.ms", "2000"),
 ];
+/// Replace those of [`SETTINGS`] if [`Plan::has_absence`].
+const FREQUENT_SNAPSHOTS: [(&str, &str); 2] = [
+    ("metadata.log.max.record.bytes.between.snapshots", "1000"),
+    ("metadata.max.retention.bytes", "1"),
+];
 /// The settings that get [`Plan::replication_factor`].
 const REPLICATION_FACTORS: [&str; 5] = [
     "default.replication.factor",
@@ -364,6 +369,11 @@ impl Plan {
         self.workloads.contains(&workload)
     }
 
+    /// Returns whether the seed begins with a node that is away until it needs a metadata snapshot.
+    pub fn has_absence(&self) -> bool {
+        self.brokers > 1 && self.seed.0.is_multiple_of(5)
+    }
+
     /// Returns the settings that all nodes share.
     pub fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings: Vec<_> = SETTINGS
@@ -372,9 +382,15 @@ impl Plan {
             .filter(|(_, value)| !value.is_empty())
             .collect();
 
+        let mut replace = |(key, value): (&'static str, &str)| {
+            settings.retain(|(other, _)| *other != key);
+            settings.push((key, value.to_owned()));
+        };
         if self.runs(Workload::ExpiringTopics) {
-            settings.retain(|(key, _)| FREQUENT_CLEANUP.iter().all(|(other, _)| key != other));
-            settings.extend(FREQUENT_CLEANUP.map(|(key, value)| (key, value.to_owned())));
+            FREQUENT_CLEANUP.into_iter().for_each(&mut replace);
+        }
+        if self.has_absence() {
+            FREQUENT_SNAPSHOTS.into_iter().for_each(&mut replace);
         }
 
         // Removes the default of a node without a configuration file.

@@ -26,8 +26,8 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::actions::{
-    Action, ENDINGS, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS, PROCEDURES, background_rules,
-    choose, run_one,
+    ABSENCES, Action, ENDINGS, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS, PROCEDURES,
+    background_rules, choose, run_one,
 };
 use crate::checks::limits::MayTake;
 use crate::checks::{durability, leaks, must, recovery, replicas};
@@ -105,7 +105,9 @@ async fn simulate(plan: Plan) -> Result<()> {
     recovery::create_probe_topic(cluster).await;
 
     let load = Load::start(cluster).await?;
-    if cluster.plan.min_isr > 1 && cluster.plan.seed.enables("opening") {
+    if cluster.plan.has_absence() {
+        any(ABSENCES)?.run(cluster).await;
+    } else if cluster.plan.min_isr > 1 && cluster.plan.seed.enables("opening") {
         any(OPENINGS)?.run(cluster).await;
     }
 

@@ -4,6 +4,7 @@
 //! An error of an action means that it does not apply or was refused, which is normal during
 //! faults. A failed check, which is called a finding, instead ends the run with `report::fail`.
 
+mod absence;
 mod failovers;
 mod faults;
 mod impairments;
@@ -91,6 +92,9 @@ pub const PROCEDURES: &[Action] = actions![procedures:
 
 /// The faults with which a part of the seeds begin. They need a minimum ISR of at least 2.
 pub const OPENINGS: &[Action] = actions![retries: restart_stalled_leader];
+
+/// The fault that precedes the rounds if [`Plan::has_absence`](crate::plan::Plan::has_absence).
+pub const ABSENCES: &[Action] = actions![absence: long_absence];
 
 /// The procedures with which a part of the seeds end.
 pub const ENDINGS: &[Action] = actions![outages: outage, outage, outage, stalled_leader];
