@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use ottla_base::ids::uuid_to_string;
+use ottla_base::TopicPartition;
+use ottla_base::ids::{CONSUMER_OFFSETS_TOPIC, uuid_to_string};
 use ottla_client::configs::{ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::transactions::TransactionFilter;
 use tokio::time::sleep;
@@ -17,13 +18,16 @@ use tracing::info;
 
 use super::limits::MayTake;
 use super::must;
+use super::recovery::PROBE_TOPIC;
 use crate::c_library::allocated_bytes;
 use crate::cluster::{CLIENT_ADDRESS, Cluster, any_result, connect};
+use crate::guarantees::require;
 use crate::guarantees::tolerances::{
     OBJECTS_OUTLIVE_INTERRUPTED_DELETION, OBJECTS_OUTLIVE_LATE_UPLOAD,
 };
 use crate::kernel::{self, VolumeId};
 use crate::node::{Node, path};
+use crate::observer;
 use crate::report::fail;
 
 /// Number of times per second that the threads of a node may be scheduled.
@@ -86,6 +90,26 @@ pub async fn check_transactions_and_throttles(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Checks that the brokers have only the logs that are assigned to them.
+pub fn check_replicas(cluster: &Cluster) -> Result<()> {
+    let brokers: Vec<_> = cluster.brokers().iter().map(|node| node.id).collect();
+    observer::inspect(|world| {
+        for log in world.logs.iter().filter(|log| brokers.contains(&log.node)) {
+            let Some(id) = log.partition_id().filter(|_| !log.is_metadata()) else {
+                continue;
+            };
+
+            let state = world.metadata.partition(id);
+            require!(
+                UNASSIGNED_REPLICAS_ARE_REMOVED,
+                state.is_some_and(|state| state.replicas.contains(&log.node)),
+                "{log} still exists, but the partition is {state:?}"
+            );
+        }
+        Ok(())
+    })
+}
+
 /// Deletes all topics of the clients, and waits until nothing is left of them.
 pub async fn check_topic_deletion(cluster: &Cluster) -> Result<()> {
     // The object store is searched only for the topics that exist now. A topic that was deleted
@@ -96,8 +120,27 @@ pub async fn check_topic_deletion(cluster: &Cluster) -> Result<()> {
         .map(|topic| uuid_to_string(topic.id))
         .collect();
 
+    let offsets = [(TopicPartition::new(PROBE_TOPIC, 0), 1)].into();
+    must("commit an offset", async || {
+        Ok(connect()
+            .await?
+            .commit_offsets(PROBE_TOPIC, &offsets)
+            .await?)
+    })
+    .await;
+    let coordinators = coordinator_epochs();
+
     info!("deleting all topics");
     must("delete the topics", async || delete_client_topics().await).await;
+
+    must("delete the offsets", async || {
+        // The successor of a coordinator does not see the deletion.
+        if coordinator_epochs() == coordinators {
+            check_offsets().await?;
+        }
+        Ok(())
+    })
+    .await;
 
     // The internal logs keep creating temporary files. Such a file is a leak only if it exists now
     // and never disappears.
@@ -121,6 +164,25 @@ pub async fn check_topic_deletion(cluster: &Cluster) -> Result<()> {
             OBJECTS_OUTLIVE_INTERRUPTED_DELETION.count();
         }
     }
+    Ok(())
+}
+
+/// Returns the leader epoch of each partition of the group coordinators.
+fn coordinator_epochs() -> Vec<i32> {
+    let image = observer::inspect(|world| world.metadata.image().clone());
+    let topic = image.topics.by_name(CONSUMER_OFFSETS_TOPIC);
+    let partitions = topic.iter().flat_map(|topic| topic.partitions.values());
+    partitions.map(|state| state.leader_epoch).collect()
+}
+
+/// Checks that the group with the name of the probe topic has no offsets.
+async fn check_offsets() -> Result<()> {
+    let offsets = connect().await?.group_offsets(PROBE_TOPIC).await?;
+    require!(
+        OFFSETS_END_WITH_TOPIC,
+        offsets.is_empty(),
+        "a group still has {offsets:?}"
+    );
     Ok(())
 }
 

@@ -77,6 +77,7 @@ async fn check_recovery(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
     check_moves(cluster, &client).await?;
     check_partitions(cluster, &client).await?;
+    super::leaks::check_replicas(cluster)?;
     write_to_all_partitions(None).await?;
 
     let state = State::read(&client).await?;

@@ -316,6 +316,9 @@ super::rows! {
     /// An offset disappears only on request or after the retention time, and not while a member
     /// subscribes to its topic. KIP-211, KIP-496.
     OFFSET_IS_RETAINED,
+    /// A running coordinator deletes the offsets of a deleted topic. Kafka's
+    /// `GroupCoordinator.onPartitionsDeleted`.
+    OFFSETS_END_WITH_TOPIC,
     /// An acknowledged deletion has removed the offsets or the group, and an unused offset or an
     /// empty group can be deleted. KIP-229, KIP-496.
     GROUP_DELETION_IS_CORRECT,
@@ -421,6 +424,8 @@ super::rows! {
     DELETED_RECORDS_DO_NOT_RETURN,
     /// A broker deletes a replica only with its topic, or after a reassignment or a move. KIP-516.
     ASSIGNED_REPLICAS_ARE_KEPT,
+    /// A broker deletes or sets aside the replicas that it no longer has. KIP-455, KIP-516.
+    UNASSIGNED_REPLICAS_ARE_REMOVED,
     /// A topic never inherits the records of a deleted topic with the same name. KIP-516.
     NEW_TOPICS_START_EMPTY,
 
