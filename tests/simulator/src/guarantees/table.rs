@@ -90,6 +90,11 @@ super::rows! {
     /// Each process of a broker starts fenced with a higher epoch, and the controller writes
     /// records only for its current epoch. KIP-631.
     BROKER_EPOCH_IDENTIFIES_PROCESS,
+    /// A broker counts as caught up only after it has applied its own registration. KIP-631.
+    BROKER_CATCHES_UP_FIRST,
+    /// Without early fencing, a broker is neither fenced nor replaced during its session, unless it
+    /// requests that. This also holds across a failover of the controller. KIP-631.
+    BROKER_SESSION_LASTS,
     /// A block of producer ids is committed before its use, and neither a block nor an id is given
     /// out twice. KIP-730.
     PRODUCER_ID_BLOCKS_ARE_DISJOINT,

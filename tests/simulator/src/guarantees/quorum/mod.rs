@@ -13,6 +13,7 @@
 //!
 //! - `records`: invariants of the committed records.
 //! - `changes`: responses of the controller.
+//! - `sessions`: the fencing of brokers.
 //! - `views`: responses that describe the cluster.
 
 mod changes;
@@ -23,6 +24,7 @@ mod log;
 mod pre_votes;
 mod records;
 mod replicas;
+mod sessions;
 mod snapshots;
 mod timeline;
 mod views;
@@ -51,6 +53,7 @@ pub fn checks() -> Vec<Box<dyn Check>> {
         Box::<pre_votes::PreVotes>::default(),
         Box::<records::Records>::default(),
         Box::<changes::Acknowledgements>::default(),
+        Box::<sessions::Sessions>::default(),
         Box::<views::Views>::default(),
     ]
 }
