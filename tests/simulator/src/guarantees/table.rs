@@ -163,6 +163,8 @@ super::rows! {
     /// Each change of a partition increases its partition epoch. A new leader or a removed replica
     /// increases its leader epoch. KIP-455, KIP-631.
     EPOCHS_INCREASE,
+    /// A PartitionChangeRecord changes exactly the fields that it has. KIP-631, KIP-858, KIP-966.
+    PARTITION_FOLLOWS_ITS_RECORDS,
     /// The ISR and the ELR are disjoint sets of replicas, and the leader is in the ISR. KIP-966.
     MEMBERS_ARE_REPLICAS,
     /// No leader or ISR member is fenced, shutting down, or in a log directory that has failed.

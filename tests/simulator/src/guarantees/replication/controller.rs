@@ -6,8 +6,9 @@
 use anyhow::Result;
 use ottla_base::ids::{DIRECTORY_LOST, TopicIdPartition};
 use ottla_kraft::metadata_log::batches::Entry;
-use ottla_metadata::image::topics::{NO_LEADER, RECOVERING};
+use ottla_metadata::image::topics::{NO_LEADER, NO_LEADER_CHANGE, RECOVERING};
 use ottla_metadata::image::{ConfigResource, Partition};
+use ottla_metadata::records::PartitionChangeRecord;
 use ottla_metadata::{Image, Record};
 
 use super::Replication;
@@ -96,7 +97,8 @@ impl Replication {
                     after,
                 };
                 transition.check_epochs(history)?;
-                if matches!(record, Record::PartitionChange(_)) {
+                if let Record::PartitionChange(change) = record {
+                    transition.check_replay(history, change)?;
                     transition.check(world, &self.brokers, history)?;
                 }
             }
@@ -139,6 +141,40 @@ impl Transition<'_> {
     fn has_removed_replica(&self) -> bool {
         let mut replicas = self.before.replicas.iter();
         replicas.any(|id| !self.after.replicas.contains(id))
+    }
+
+    /// Checks the new state against its record. The observer builds its images with the code of
+    /// the node, so no comparison of images would show a wrong replay.
+    fn check_replay(&self, history: &History, record: &PartitionChangeRecord) -> Result<()> {
+        let Self { before, after, .. } = self;
+        let lists = [
+            (&record.isr, &before.isr, &after.isr),
+            (&record.replicas, &before.replicas, &after.replicas),
+            (&record.adding_replicas, &before.adding, &after.adding),
+            (&record.removing_replicas, &before.removing, &after.removing),
+            (&record.eligible_leader_replicas, &before.elr, &after.elr),
+            (
+                &record.last_known_elr,
+                &before.last_known_elr,
+                &after.last_known_elr,
+            ),
+        ];
+        let has_lists = lists
+            .iter()
+            .all(|(change, old, new)| change.as_ref().unwrap_or(old) == *new);
+        let has_directories = record.directories.iter().all(|it| *it == after.directories);
+        let leadership = match record.leader {
+            NO_LEADER_CHANGE => (before.leader, before.leader_epoch),
+            leader => (leader, before.leader_epoch + 1),
+        };
+
+        require!(
+            PARTITION_FOLLOWS_ITS_RECORDS,
+            has_lists && has_directories && leadership == (after.leader, after.leader_epoch),
+            "{} by {record:?}",
+            self.describe(history)
+        );
+        Ok(())
     }
 
     fn check_epochs(&self, history: &History) -> Result<()> {
