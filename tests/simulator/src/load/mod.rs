@@ -34,6 +34,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::info;
 
+pub use self::producers::TOPIC as LEDGER_TOPIC;
 pub use self::producers::pipeline::write_burst;
 pub use self::replicas::{ACKS_ALL, Probe};
 pub use self::stream::Stream;

@@ -1,16 +1,19 @@
 //! A consumer that reads all partitions from all replicas during the whole run.
 //!
-//! It follows the end of each log, returns to old offsets, and searches by timestamp. It checks
-//! nothing itself, because the observer compares each response with the committed records. It takes
-//! the assignments from the observer, so that it needs no Metadata requests.
+//! It follows the end of each log, returns to old offsets, searches by timestamp, and requests the
+//! producer state. It checks nothing itself, because the observer compares each response with the
+//! logs. It takes the assignments from the observer, so that it needs no Metadata requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Result;
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, TopicName};
+use kafka_protocol::messages::{
+    DescribeProducersRequest, FetchRequest, ListOffsetsRequest, TopicName,
+};
 use ottla_base::ids::TopicIdPartition;
 use ottla_checker::connection::Connection;
 use ottla_client::text;
@@ -22,6 +25,7 @@ use crate::observer::{self, Log, parse_batches};
 
 const FETCH_VERSION: i16 = 13;
 const LIST_OFFSETS_VERSION: i16 = 7;
+const DESCRIBE_PRODUCERS_VERSION: i16 = 0;
 const CONSUMER_ID: i32 = -1;
 const EARLIEST_TIMESTAMP: i64 = -2;
 
@@ -101,6 +105,8 @@ impl Reader {
         };
         if is_search {
             self.search(&mut connection, any(partitions)?).await?;
+        } else if one_in(5) {
+            describe_producers(&mut connection, partitions).await?;
         } else {
             let ids = partitions.into_iter().map(|(id, _)| id);
             self.fetch(&mut connection, Vec::from_iter(ids)).await?;
@@ -179,6 +185,22 @@ impl Reader {
         connection.call(LIST_OFFSETS_VERSION, &request).await?;
         Ok(())
     }
+}
+
+async fn describe_producers(
+    connection: &mut Connection,
+    partitions: Vec<(TopicIdPartition, String)>,
+) -> Result<()> {
+    let topics = partitions.into_iter().map(|(id, topic)| {
+        TopicRequest::default()
+            .with_name(TopicName(text(topic)))
+            .with_partition_indexes(vec![id.partition])
+    });
+    let request = DescribeProducersRequest::default().with_topics(topics.collect());
+    connection
+        .call(DESCRIBE_PRODUCERS_VERSION, &request)
+        .await?;
+    Ok(())
 }
 
 /// Returns the lowest log end offset of the replicas.

@@ -143,6 +143,10 @@ impl History {
         self.damaged_at.extend(losses);
     }
 
+    pub fn has_had_loss(&self) -> bool {
+        !self.damaged_at.is_empty()
+    }
+
     /// Returns whether a batch is new, rather than a copy or the result of a compaction.
     fn is_original(
         &self,

@@ -21,7 +21,7 @@ use crate::guarantees::tolerances::{
     DUPLICATE_AFTER_CORRECT_REFUSAL, DUPLICATE_OF_FORGOTTEN_BATCH, SNAPSHOT_HAS_ONE_BATCH,
 };
 use crate::kernel::{Endpoints, ProcessId};
-use crate::load::Stream;
+use crate::load::{LEDGER_TOPIC, Stream};
 use crate::observer::{Batch, Exchange, Log, Request, World};
 
 /// Number of batches of each producer whose retries a leader recognizes.
@@ -380,6 +380,10 @@ impl Sequences {
             .map(|entry| entry.header.producer_id)
             .collect();
 
+        // The records of this topic leave the local log only for remote storage, from which a
+        // follower gets a producer snapshot (KIP-405). A lost snapshot cannot be rebuilt, though.
+        let has_all_producers = log.topic == LEDGER_TOPIC && !history.has_had_loss();
+
         for id in ids {
             let Some(last) = settled_last_batch(history, exchange, log, id) else {
                 continue;
@@ -391,7 +395,8 @@ impl Sequences {
                 Some(first) => copy_in(log, first).is_some(),
                 None => self.remembers(log, last),
             };
-            if !must_know {
+            let is_active = first.is_some() || last.header.max_timestamp > self.expired_until_ms;
+            if !(must_know || (has_all_producers && is_active)) {
                 continue;
             }
 

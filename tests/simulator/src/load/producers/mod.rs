@@ -36,7 +36,7 @@ use crate::checks::must;
 use crate::cluster::{Cluster, connect};
 use crate::guarantees::table::ABANDONED_TRANSACTIONS_END;
 
-const TOPIC: &str = "ledger";
+pub const TOPIC: &str = "ledger";
 const PARTITIONS: i32 = 3;
 /// Number of sent requests that may be repeated.
 const REPEATABLE_MAX: usize = 40;
