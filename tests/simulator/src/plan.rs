@@ -44,9 +44,11 @@ const SETTINGS: &[(&str, &[&str])] = &[
     ("log.cleaner.backoff.ms", &["", "1000", "3000"]),
     (
         "log.cleaner.dedupe.buffer.size",
-        &["", "4194304", "4194304"],
+        &["", "1048577", "1048577"],
     ),
     ("log.cleaner.delete.retention.ms", &["", "20000"]),
+    ("log.cleaner.io.buffer.load.factor", &["", "0.01", "0.01"]),
+    ("log.cleaner.io.buffer.size", &["", "500"]),
     ("log.cleaner.min.cleanable.ratio", &["", "0.01"]),
     ("log.flush.offset.checkpoint.interval.ms", &["", "3000"]),
     (

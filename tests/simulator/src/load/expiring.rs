@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result};
+use futures::future::join_all;
 use ottla_base::TopicPartition;
 use ottla_client::producer::{Record, TopicWriter};
 use ottla_client::{NewTopic, Producer, ProducerSettings};
@@ -26,6 +27,8 @@ use crate::plan::{Plan, Workload};
 
 /// The offset with which DeleteRecords names the high watermark.
 const HIGH_WATERMARK: i64 = -1;
+/// More than the 436 keys of the smallest offset map that the settings of the cleaner permit.
+const MANY_KEYS: u32 = 500;
 
 /// Returns the names of the topics that a seed has.
 pub fn topics(plan: &Plan) -> &'static [&'static str] {
@@ -51,9 +54,11 @@ pub async fn run(cluster: &Cluster, name: &str) -> Result<()> {
     let has_load = || cluster.has_load.get();
     let has_transactions = !one_in(3);
     let is_trimmed = one_in(3);
-    let writes = run_sessions(name, has_load, async || {
-        produce(cluster, name, has_transactions && !one_in(4)).await
-    });
+    let writes = join_all((0..fastrand::u8(1..=2)).map(|slot| {
+        run_sessions(name, has_load, async move || {
+            produce(cluster, name, slot, has_transactions && !one_in(4)).await
+        })
+    }));
     let trims = run_sessions(
         name,
         || is_trimmed && has_load(),
@@ -106,13 +111,14 @@ fn choose_topic(plan: &Plan, name: &str) -> Result<NewTopic> {
 }
 
 /// Runs a producer for a random number of rounds.
-async fn produce(cluster: &Cluster, name: &str, is_transactional: bool) -> Result<()> {
+async fn produce(cluster: &Cluster, name: &str, slot: u8, is_transactional: bool) -> Result<()> {
     let mut config = client_config(&[
+        ("batch.size", "1000"),
         ("compression.type", any(["none", "none", "lz4"])?),
         ("transaction.timeout.ms", "20000"),
     ])?;
     if is_transactional {
-        config.set("transactional.id", name);
+        config.set("transactional.id", &format!("{name}-{slot}"));
     }
     let settings = ProducerSettings::new(&config)?;
     let producer = Producer::open(connect().await?, settings, |_| ()).await?;
@@ -122,6 +128,9 @@ async fn produce(cluster: &Cluster, name: &str, is_transactional: bool) -> Resul
     while cluster.has_load.get() && !one_in(10) {
         if is_transactional {
             producer.begin()?;
+        }
+        if is_compacted(name) && one_in(15) {
+            send_many_keys(&writer).await;
         }
         for _ in 0..fastrand::u8(1..=8) {
             let timestamp_ms = now_ms()? + fastrand::i64(skews_ms.clone());
@@ -141,6 +150,19 @@ async fn produce(cluster: &Cluster, name: &str, is_transactional: bool) -> Resul
         }
     }
     Ok(())
+}
+
+/// Overflows the offset map of the cleaner, which then has to stop within the dirty segments.
+async fn send_many_keys(writer: &TopicWriter<()>) {
+    for key in (0..MANY_KEYS).rev() {
+        let key = key.to_string();
+        let record = Record {
+            key: Some(key.as_bytes()),
+            value: one_in(3).then_some(&[]),
+            ..Record::default()
+        };
+        writer.send(record, ()).await;
+    }
 }
 
 async fn send_batch(writer: &TopicWriter<()>, timestamp_ms: i64) {
