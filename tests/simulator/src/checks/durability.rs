@@ -12,7 +12,7 @@
 //! A volume is a simulated disk with one log directory. It knows which bytes are synced. A stream
 //! is a topic whose acknowledged records the simulator checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -217,9 +217,13 @@ fn check_volume(volume: &Volume) -> Result<()> {
 
 /// Checks that the files of a log are synced as far as promised.
 fn check_log(volume: &Volume, log: &Inode, promise: &Promise) -> Result<()> {
+    let linked: BTreeSet<_> = log.synced_entries.values().collect();
     for (name, id) in &log.entries {
         let file = &volume.inode(*id).file;
-        let Some(unsynced_position) = file.first_unsynced_byte() else {
+
+        // A segment without a synced directory entry can disappear as a whole.
+        let may_vanish = name.ends_with(".log") && !linked.contains(id);
+        let Some(unsynced_position) = may_vanish.then_some(0).or(file.first_unsynced_byte()) else {
             continue;
         };
 
