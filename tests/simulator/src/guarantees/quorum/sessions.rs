@@ -24,7 +24,7 @@ impl Check for Sessions {
     fn request_sent(&mut self, _: &World<'_>, request: &Request) -> Result<()> {
         if request.is(ApiKey::BrokerHeartbeat) {
             let heartbeat: BrokerHeartbeatRequest = request.decode()?;
-            if heartbeat.want_shut_down {
+            if heartbeat.want_shut_down || heartbeat.want_fence {
                 self.ending.insert(heartbeat.broker_epoch);
             }
         }
@@ -52,17 +52,6 @@ impl Check for Sessions {
 
         if !response.is_fenced && quorum_leader(world) == Some(request.receiver) {
             self.renewed_at.insert(epoch, exchange.received_at);
-        }
-        Ok(())
-    }
-
-    fn request_received(&mut self, _: &World<'_>, request: &Request) -> Result<()> {
-        // A heartbeat from the start of a broker fences it again if it arrives late.
-        if request.is(ApiKey::BrokerHeartbeat) {
-            let heartbeat: BrokerHeartbeatRequest = request.decode()?;
-            if heartbeat.want_fence && self.renewed_at.contains_key(&heartbeat.broker_epoch) {
-                self.ending.insert(heartbeat.broker_epoch);
-            }
         }
         Ok(())
     }
