@@ -6,17 +6,16 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
-use ottla_client::NewTopic;
+use anyhow::{Context as _, Result};
 use ottla_kraft::metadata_log::snapshot_file::SnapshotId;
 use tokio::time::sleep;
 
 use super::impairments::Impairment;
 use super::{OPERATIONS, choose};
 use crate::checks::recovery::await_recovery;
-use crate::cluster::{Cluster, any, connect_to};
+use crate::cluster::{Cluster, any, connect_to, one_in};
 use crate::injector::quorum_leader;
-use crate::load::{create, new_topic};
+use crate::load::{Stream, new_topic};
 use crate::observer::{self, World};
 use crate::report::now;
 use crate::scenario::run_all;
@@ -26,7 +25,33 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps a node away while a topic is deleted or replaced, and other operations run.
 pub async fn long_absence(cluster: &'static Cluster) -> Result<()> {
-    let node = any(cluster.nodes_where(|node| cluster.quorum_survives(node)))?;
+    // Other operations expect that a topic with this prefix may disappear.
+    let name = format!("stream{}", fastrand::u32(..));
+    let expires = false;
+    let stream = Stream::start(cluster, &name, expires).await;
+    stream.may_lose_records.set(true);
+    sleep(3 * POLL_INTERVAL).await;
+
+    let result = keep_away(cluster, &name).await;
+    stream.stop();
+    result
+}
+
+async fn keep_away(cluster: &'static Cluster, topic: &str) -> Result<()> {
+    let image = observer::inspect(|world| world.metadata.image().clone());
+    let replicas = &image
+        .partition(topic, 0)
+        .context("the topic is gone")?
+        .replicas;
+    let wants_controller = one_in(5);
+    let node = any(cluster.nodes_where(|node| {
+        let is_wanted = if wants_controller {
+            node.is_controller
+        } else {
+            replicas.contains(&node.id)
+        };
+        is_wanted && cluster.quorum_survives(node)
+    }))?;
     let others = cluster.nodes_where(|other| other.is_broker && other.id != node.id);
     let impairment = any([
         Impairment::Crash,
@@ -34,14 +59,6 @@ pub async fn long_absence(cluster: &'static Cluster) -> Result<()> {
         Impairment::CutFromNodes,
         Impairment::CutFromControllers,
     ])?;
-
-    // Other operations expect that a topic with this prefix may disappear.
-    let topic = NewTopic {
-        partitions: Some(cluster.plan.brokers as i32),
-        ..new_topic(cluster, &format!("stream{}", fastrand::u32(..)))
-    };
-    create(&topic).await;
-    sleep(POLL_INTERVAL).await;
 
     let impaired = impairment.apply(cluster, node).await;
     let end = now() + ABSENCE_MAX;
@@ -56,19 +73,21 @@ pub async fn long_absence(cluster: &'static Cluster) -> Result<()> {
         // Until the node is fenced, the client could send its request there.
         sleep(cluster.plan.session_timeout() + 5 * POLL_INTERVAL).await;
         let client = connect_to(&others).await?;
-        client.delete_topics(&[&topic.name]).await?;
+        client.delete_topics(&[topic]).await?;
 
         if fastrand::bool() {
             let validate_only = false;
             client
-                .create_topic(&new_topic(cluster, &topic.name), validate_only)
+                .create_topic(&new_topic(cluster, topic), validate_only)
                 .await?;
         }
         Ok(())
     };
 
-    let operations = run_all(cluster, choose(cluster, OPERATIONS, 3..=6));
-    let ((), (), result) = tokio::join!(absence, operations, deletion);
+    // Without a further voter, the quorum could lack a majority for the whole time.
+    let mut operations = choose(cluster, OPERATIONS, 3..=6);
+    operations.retain(|action| action.name != "change_voters");
+    let ((), (), result) = tokio::join!(absence, run_all(cluster, operations), deletion);
 
     // A restart in a later round would clean up after a wrong load of the snapshot.
     await_recovery(cluster).await;
