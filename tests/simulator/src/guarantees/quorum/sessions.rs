@@ -68,7 +68,7 @@ impl Check for Sessions {
                 && plan.setting("ottla.broker.early.fencing.enable").is_some()
                 && let Some(&renewed_at) = self.renewed_at.get(&before.epoch)
             {
-                // The controller does not compensate for small jumps of its clock.
+                // The controller may have read its clock before the heartbeat arrived.
                 require!(
                     BROKER_SESSION_LASTS,
                     world.now >= renewed_at + plan.session_timeout() / 2,
