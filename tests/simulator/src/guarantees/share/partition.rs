@@ -459,7 +459,10 @@ fn apply(
 
     let delivery = &mut record.deliveries[index];
     if kind == RENEW {
-        delivery.locked_until = exchange.received_at + settings.lock_duration - ROUNDING;
+        // The leader also confirms a late renewal of a record that it has archived meanwhile.
+        if exchange.responded_at < delivery.locked_until {
+            delivery.locked_until = exchange.received_at + settings.lock_duration - ROUNDING;
+        }
         return Ok(());
     }
     delivery.is_acknowledged = true;
