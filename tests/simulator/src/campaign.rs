@@ -20,7 +20,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::actions::{FAULTS, LOSSES, OPERATIONS, PROCEDURES};
+use crate::actions::{ABSENCES, FAILOVERS, FAULTS, LOSSES, OPERATIONS, PROCEDURES};
 use crate::guarantees::{GUARANTEES, TOLERANCES};
 use crate::report::Report;
 
@@ -281,7 +281,7 @@ impl Totals {
 
     /// Returns the names of the actions that have never completed.
     fn missing_actions(&self) -> Vec<&'static str> {
-        [FAULTS, LOSSES, OPERATIONS, PROCEDURES]
+        [FAULTS, FAILOVERS, ABSENCES, LOSSES, OPERATIONS, PROCEDURES]
             .into_iter()
             .flatten()
             .map(|action| action.name)
@@ -293,6 +293,8 @@ impl Totals {
     fn print_actions(&self) {
         let kinds = [
             ("faults", FAULTS),
+            ("failovers", FAILOVERS),
+            ("absences", ABSENCES),
             ("losses", LOSSES),
             ("operations", OPERATIONS),
             ("procedures", PROCEDURES),
@@ -306,6 +308,7 @@ impl Totals {
                     counts.push(format!("{} {count} (seed {seed})", action.name));
                 }
             }
+            counts.dedup();
             println!("{kind}: {}", counts.join(", "));
         }
 
