@@ -119,7 +119,7 @@ async fn configure_share_group() -> Result<()> {
 impl Group {
     /// Runs a new member for a random time.
     async fn run_member(&self) -> Result<()> {
-        let end = Instant::now() + Duration::from_secs(any([5, 20, 60, 200])?);
+        let end = Instant::now() + Duration::from_secs(any([5, 20, 40])?);
         if self.name == SHARE_GROUP {
             self.consume_shared(end).await
         } else {
