@@ -157,6 +157,9 @@ super::rows! {
     ISR_CHANGES_ARE_FENCED,
     /// A leader removes no follower that keeps up. Documentation of `replica.lag.time.max.ms`.
     CAUGHT_UP_FOLLOWERS_STAY,
+    /// A leader adds a follower to the ISR only if it has reached the start of the leader epoch.
+    /// KAFKA-7128, Kafka's `Partition.isFollowerInSync`.
+    JOINING_FOLLOWER_HAS_CAUGHT_UP,
     /// A follower leaves the ISR after it has lagged for `replica.lag.time.max.ms`, and returns
     /// when it has caught up. Documentation of that setting.
     ISR_FOLLOWS_THE_LAG,

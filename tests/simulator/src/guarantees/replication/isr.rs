@@ -12,7 +12,7 @@ use ottla_wire::messages::FetchPartition;
 
 use super::Partitions;
 use super::history::{History, State};
-use crate::guarantees::require;
+use crate::guarantees::{loss_excuses, require};
 use crate::observer::{Exchange, Request, World};
 
 /// The progress of a follower in one leader epoch. Its times are never later than the leader's.
@@ -79,6 +79,31 @@ impl History {
         })
     }
 
+    /// Checks that a follower has the records of the earlier epochs. They may be committed even if
+    /// they are above the high watermark of the new leader.
+    fn check_joining(&self, world: &World<'_>, follower: i32) -> Result<()> {
+        let state = self.latest();
+        let Some((leader_log, log)) = self
+            .served_log(world, state.leader)
+            .zip(self.served_log(world, follower))
+        else {
+            return Ok(());
+        };
+
+        let mut headers = leader_log.batches().map(|batch| &batch.header);
+        let inherited = headers.rfind(|header| header.leader_epoch < state.leader_epoch);
+        let epoch_start = inherited.map_or(0, |header| header.next_offset());
+        require!(
+            JOINING_FOLLOWER_HAS_CAUGHT_UP,
+            log.end_offset() >= epoch_start
+                || loss_excuses(world, follower)
+                || loss_excuses(world, state.leader),
+            "{log} is proposed for the ISR at offset {}, but the epoch starts at {epoch_start}",
+            log.end_offset()
+        );
+        Ok(())
+    }
+
     /// Returns whether a follower has kept up with its leader ever since `state` was committed.
     fn has_kept_up(&self, world: &World<'_>, follower: i32, state: &State) -> bool {
         let lag_max = steady_lag_max(world);
@@ -121,7 +146,8 @@ fn members(proposal: &Proposal) -> Vec<(i32, i64)> {
         .collect()
 }
 
-/// Checks that a leader proposes to remove only followers that have lagged.
+/// Checks that a leader proposes to remove only followers that have lagged, and to add only those
+/// that have caught up.
 pub fn check_proposals(world: &World<'_>, partitions: &Partitions, sent: &Request) -> Result<()> {
     let request: AlterPartitionRequest = sent.decode()?;
 
@@ -138,6 +164,13 @@ pub fn check_proposals(world: &World<'_>, partitions: &Partitions, sent: &Reques
                 stays || !history.has_kept_up(world, *follower, base),
                 "{sent} removes node {follower} from the ISR of {history}, although it has kept up"
             );
+        }
+
+        let is_current = base.partition.partition_epoch == history.latest().partition_epoch;
+        for (follower, _) in members {
+            if is_current && !base.partition.isr.contains(&follower) {
+                history.check_joining(world, follower)?;
+            }
         }
     }
     Ok(())
