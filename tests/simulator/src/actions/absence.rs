@@ -7,13 +7,14 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use ottla_client::{NewPartitions, NewTopic};
 use ottla_kraft::metadata_log::snapshot_file::SnapshotId;
 use tokio::time::sleep;
 
 use super::impairments::Impairment;
 use super::{OPERATIONS, choose};
 use crate::checks::recovery::await_recovery;
-use crate::cluster::{Cluster, any, connect_to, one_in};
+use crate::cluster::{Cluster, any, connect, connect_to, one_in};
 use crate::injector::quorum_leader;
 use crate::load::{Stream, new_topic};
 use crate::observer::{self, World};
@@ -23,14 +24,13 @@ use crate::scenario::run_all;
 const ABSENCE_MAX: Duration = Duration::from_secs(70);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Keeps a node away while a topic is deleted or replaced, and other operations run.
+/// Keeps a node away while a topic is replaced, and other operations run.
 pub async fn long_absence(cluster: &'static Cluster) -> Result<()> {
     // Other operations expect that a topic with this prefix may disappear.
     let name = format!("stream{}", fastrand::u32(..));
     let expires = false;
     let stream = Stream::start(cluster, &name, expires).await;
     stream.may_lose_records.set(true);
-    sleep(3 * POLL_INTERVAL).await;
 
     let result = keep_away(cluster, &name).await;
     stream.stop();
@@ -39,10 +39,22 @@ pub async fn long_absence(cluster: &'static Cluster) -> Result<()> {
 
 async fn keep_away(cluster: &'static Cluster, topic: &str) -> Result<()> {
     let image = observer::inspect(|world| world.metadata.image().clone());
-    let replicas = &image
-        .partition(topic, 0)
-        .context("the topic is gone")?
-        .replicas;
+    let state = image.topics.by_name(topic).context("the topic is gone")?;
+    let replicas = &state.partitions[&0].replicas;
+
+    // The node will find one of its partitions replaced, and this one deleted.
+    let further = NewPartitions {
+        topic: topic.to_owned(),
+        total: state.partitions.len() as i32 + 1,
+        assignment: vec![replicas.clone()],
+    };
+    let validate_only = false;
+    connect()
+        .await?
+        .add_partitions(&[further], validate_only)
+        .await?;
+    sleep(3 * POLL_INTERVAL).await;
+
     let wants_controller = one_in(5);
     let node = any(cluster.nodes_where(|node| {
         let is_wanted = if wants_controller {
@@ -55,6 +67,7 @@ async fn keep_away(cluster: &'static Cluster, topic: &str) -> Result<()> {
     let others = cluster.nodes_where(|other| other.is_broker && other.id != node.id);
     let impairment = any([
         Impairment::Crash,
+        Impairment::Stop,
         Impairment::Pause,
         Impairment::CutFromNodes,
         Impairment::CutFromControllers,
@@ -75,13 +88,12 @@ async fn keep_away(cluster: &'static Cluster, topic: &str) -> Result<()> {
         let client = connect_to(&others).await?;
         client.delete_topics(&[topic]).await?;
 
-        if fastrand::bool() {
-            let validate_only = false;
-            client
-                .create_topic(&new_topic(cluster, topic), validate_only)
-                .await?;
-        }
-        Ok(())
+        let successor = NewTopic {
+            partitions: None,
+            assignment: vec![replicas.clone()],
+            ..new_topic(cluster, topic)
+        };
+        Ok(client.create_topic(&successor, validate_only).await?)
     };
 
     // Without a further voter, the quorum could lack a majority for the whole time.
