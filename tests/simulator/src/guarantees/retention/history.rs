@@ -19,6 +19,10 @@ use super::limits::{Clocks, Limits};
 use crate::guarantees::tolerances::SNAPSHOT_OMITS_ENDED_TRANSACTIONS;
 use crate::observer::{Batch, Log, World};
 
+/// Compaction can enlarge a record, because its timestamp becomes a difference from the delete
+/// horizon (KIP-534).
+const RECORD_GROWTH_BYTES_MAX: i64 = 3;
+
 /// A committed batch in its original form.
 pub struct Entry {
     pub batch: Batch,
@@ -189,6 +193,9 @@ impl History {
             && let Some((_, (batch, _))) = later.next()
         {
             lacking_bytes -= batch.bytes.len() as i64;
+            if self.limits.is_compacted {
+                lacking_bytes -= RECORD_GROWTH_BYTES_MAX * i64::from(batch.header.record_count);
+            }
         }
         lacking_bytes <= 0
     }
