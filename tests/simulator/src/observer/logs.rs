@@ -206,12 +206,34 @@ impl Log {
         self.topic_id = self.read_topic_id(volume, directory);
 
         let mut vanished = std::mem::take(&mut self.segments);
+        let is_swapping = directory
+            .entries
+            .keys()
+            .any(|name| name.ends_with(".log.swap"));
+
+        // A power loss can undo the last renames of a swap, and so bring back segments that the
+        // new one has already replaced. The next start removes them again.
+        let has_file = |old: &Segment| {
+            directory
+                .entries
+                .contains_key(&format!("{:020}.log", old.base_offset))
+        };
+        let replaced: Vec<_> = vanished
+            .iter()
+            .filter(|old| is_swapping && !has_file(old))
+            .filter_map(|old| Some(old.base_offset..old.batches.last()?.header.next_offset()))
+            .collect();
+
         let mut difference = Difference::default();
         for (name, &inode) in &directory.entries {
             let Some(base_offset) = name.strip_suffix(".log").and_then(|stem| stem.parse().ok())
             else {
                 continue;
             };
+
+            if replaced.iter().any(|range| range.contains(&base_offset)) {
+                continue;
+            }
 
             let file = &volume.inode(inode).file;
             let known = vanished.iter().position(|old| {
@@ -228,10 +250,6 @@ impl Log {
         // A compaction or a repair removes the old segments before the new one gets its final name.
         // After a crash in between, the next start completes the swap. Until then, the old segments
         // represent the new one.
-        let is_swapping = directory
-            .entries
-            .keys()
-            .any(|name| name.ends_with(".log.swap"));
         for old in vanished {
             let position = self
                 .segments
