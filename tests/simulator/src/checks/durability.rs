@@ -132,6 +132,11 @@ fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     }
 }
 
+/// Returns the log start offset that the checkpoint has for the directory of a partition.
+pub fn checkpointed_log_start(volume: &Volume, partition: &str) -> Option<i64> {
+    offsets(volume, LOG_STARTS).remove(partition)
+}
+
 /// Returns the start of each log on a volume that has a batch.
 fn log_starts(volume: &Volume) -> Vec<(String, Start)> {
     let checkpointed = offsets(volume, LOG_STARTS);

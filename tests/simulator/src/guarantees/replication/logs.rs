@@ -12,6 +12,7 @@ use ottla_storage::batch::BatchHeader;
 use super::brokers::Brokers;
 use super::commits::eligible_replicas;
 use super::history::{History, Written, batch_before};
+use crate::checks::durability::checkpointed_log_start;
 use crate::guarantees::require;
 use crate::guarantees::tolerances::DAMAGED_REPLICA_IS_NOT_CHECKED;
 use crate::observer::{Batch, Cause, Log, LogChange, Loss, World};
@@ -213,9 +214,13 @@ impl History {
         let is_eligible = eligible_replicas(world.metadata.image(), state).contains(&log.node);
         let loses_committed_records =
             self.is_committed(&first.header) && !self.has_committed_log(world, log.node);
+        // After a power loss, a log can end before its start offset, and is then emptied.
+        let volume = &world.kernel.volumes[log.id.0];
+        let start = checkpointed_log_start(volume, &format!("{}-{}", log.topic, log.partition));
+        let are_all_deleted = start >= Some(self.committed_end());
         require!(
             ELIGIBLE_REPLICAS_ARE_COMPLETE,
-            !is_eligible || !loses_committed_records,
+            !is_eligible || !loses_committed_records || are_all_deleted,
             "{log} has removed the committed {first}, and the partition is {state:?}"
         );
 
