@@ -35,7 +35,7 @@ use crate::kernel::{self, Kernel, ProcessId};
 /// Real time without a system call after which a thread is assumed to be in an endless loop.
 const STANDSTILL_MAX: Duration = Duration::from_secs(300);
 /// Number of times that a process may execute one log statement within a simulated second.
-const REPETITIONS_MAX: usize = 400;
+const REPETITIONS_MAX: usize = 2000;
 
 /// Notified when a node executes a log statement that it has rarely executed before. The node is
 /// then probably in the middle of an unusual change, which is a good time for a fault.
