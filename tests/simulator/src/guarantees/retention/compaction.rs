@@ -202,6 +202,15 @@ pub fn check_skipped(history: &History, change: &LogChange) -> Result<()> {
         return Ok(());
     };
 
+    // The batches of a deposed leader are no copies of the committed ones, and will be truncated.
+    let diverges = change.added.iter().any(|batch| {
+        let committed = history.entry_at(batch.header.base_offset);
+        committed.is_some_and(|it| it.batch.header.leader_epoch != batch.header.leader_epoch)
+    });
+    if diverges {
+        return Ok(());
+    }
+
     let offsets = previous.header.next_offset()..log.end_offset();
     for (entry, record) in history.missing_records(offsets, &change.added)? {
         // The follower is going to fetch the later record of the key.
