@@ -108,17 +108,19 @@ fn entry<'a>(volume: &'a Volume, name: &str) -> Option<&'a Inode> {
 }
 
 /// Returns the offsets of a checkpoint file by the directory name of their partition. A node
-/// ignores a truncated file.
+/// ignores a truncated or malformed file.
 fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     let Some(inode) = entry(volume, checkpoint) else {
         return BTreeMap::new();
     };
-    let text = String::from_utf8_lossy(inode.file.written());
+    let text = str::from_utf8(inode.file.written()).unwrap_or_default();
 
     // After the version and the number of entries, each line has the form `topic partition offset`.
     let parse = |line: &str| {
         let (partition, offset) = line.rsplit_once(' ')?;
-        Some((partition.replace(' ', "-"), offset.parse().ok()?))
+        let (topic, index) = partition.split_once(' ')?;
+        let index: i32 = index.parse().ok()?;
+        Some((format!("{topic}-{index}"), offset.parse().ok()?))
     };
     let offsets: BTreeMap<_, _> = text.lines().filter_map(parse).collect();
 
