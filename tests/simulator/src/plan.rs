@@ -44,9 +44,11 @@ const SETTINGS: &[(&str, &[&str])] = &[
     ("log.cleaner.backoff.ms", &["", "1000", "3000"]),
     (
         "log.cleaner.dedupe.buffer.size",
-        &["", "4194304", "4194304"],
+        &["", "1048577", "1048577"],
     ),
     ("log.cleaner.delete.retention.ms", &["", "20000"]),
+    ("log.cleaner.io.buffer.load.factor", &["", "0.01", "0.01"]),
+    ("log.cleaner.io.buffer.size", &["", "500"]),
     ("log.cleaner.min.cleanable.ratio", &["", "0.01"]),
     ("log.flush.offset.checkpoint.interval.ms", &["", "3000"]),
     (
@@ -125,6 +127,11 @@ const FREQUENT_CLEANUP: [(&str, &str); 4] = [
     ("log.retention.check.interval.ms", "2000"),
     ("remote.log.manager.task.interval.ms", "2000"),
 ];
+/// Replace those of [`SETTINGS`] if [`Plan::has_absence`].
+const FREQUENT_SNAPSHOTS: [(&str, &str); 2] = [
+    ("metadata.log.max.record.bytes.between.snapshots", "1000"),
+    ("metadata.max.retention.bytes", "1"),
+];
 /// The settings that get [`Plan::replication_factor`].
 const REPLICATION_FACTORS: [&str; 5] = [
     "default.replication.factor",
@@ -185,6 +192,13 @@ const ROTATING_WORKLOADS: [[Workload; 2]; 4] = [
     [Workload::ShareGroup, Workload::ReplicaProbes],
     [Workload::StreamsGroup, Workload::Administrator],
 ];
+/// The workloads with the most states, which get more seeds than their turns.
+const FURTHER_WORKLOADS: [Option<Workload>; 4] = [
+    Some(Workload::GroupMembers),
+    Some(Workload::Ledger),
+    None,
+    None,
+];
 /// The workloads that check their results from the outside.
 const END_TO_END_WORKLOADS: [Workload; 4] = [
     Workload::GroupConsumers,
@@ -199,6 +213,7 @@ fn choose_workloads(seed: Seed, is_tiered: bool) -> Vec<Workload> {
     let turn = seed.0 as usize % ROTATING_WORKLOADS.len();
     let mut chosen = BTreeSet::from(ROTATING_WORKLOADS[turn]);
     chosen.insert(seed.choose("workload", ROTATING_WORKLOADS.as_flattened()));
+    chosen.extend(seed.choose("further workload", &FURTHER_WORKLOADS));
 
     if seed.enables("end-to-end checks") {
         chosen.insert(seed.choose("end-to-end workload", &END_TO_END_WORKLOADS));
@@ -258,7 +273,7 @@ impl Layout {
     /// Returns a layout that stays available and loses nothing if any one node fails.
     fn for_production(seed: Seed) -> Self {
         Self {
-            brokers: seed.choose("brokers", &[3, 3, 4, 4, 4, 4, 5, 5]),
+            brokers: seed.choose("brokers", &[3, 3, 3, 3, 4, 4, 4, 5]),
             voters: seed.choose("voters", &[3, 3, 3, 3, 5]),
             replication_factor: 3,
             min_isr: 2,
@@ -267,7 +282,7 @@ impl Layout {
 
     fn any(seed: Seed) -> Self {
         Self {
-            brokers: seed.choose("brokers", &[1, 2, 2, 3, 3, 3, 3, 3, 4, 4, 5, 6, 7]),
+            brokers: seed.choose("brokers", &[1, 2, 2, 2, 2, 3, 3, 3, 3, 3, 4, 5, 7]),
             voters: seed.choose("voters", &[1, 1, 2, 3, 3, 3, 3, 5]),
             replication_factor: seed.choose("replication factor", &[1, 2, 2, 3, 3, 3, 3, 4]),
             min_isr: seed.choose("min ISR", &[1, 1, 2, 2]),
@@ -301,18 +316,24 @@ impl Plan {
         } else {
             &["3.7", "3.9", "4.0", "4.1"]
         };
-        let is_old = seed.choose("old release", &[false, false, false, true]);
 
-        let is_tiered = seed.choose("tiered", &[false, false, true]);
+        // The period has no common divisor with that of the workloads.
+        let is_tiered = seed.0.is_multiple_of(3);
+        let workloads = choose_workloads(seed, is_tiered);
+        let needs_latest =
+            |it: &Workload| matches!(it, Workload::ShareGroup | Workload::StreamsGroup);
+        let is_old = seed.enables("old release") && !workloads.iter().any(needs_latest);
+
         let (pause_ms, duration_s) = seed.choose(
             "pace",
             &[
-                (100, 120),
-                (100, 120),
-                (300, 240),
-                (300, 240),
-                (300, 240),
-                (1000, 400),
+                (100, 300),
+                (100, 300),
+                (300, 500),
+                (300, 500),
+                (300, 500),
+                (300, 500),
+                (1000, 600),
                 (3000, 900),
             ],
         );
@@ -331,7 +352,7 @@ impl Plan {
             min_isr,
             is_durable: seed.choose("durable", &[false, false, true]),
             is_tiered,
-            workloads: choose_workloads(seed, is_tiered),
+            workloads,
             pause: Duration::from_millis(pause_ms),
             duration: Duration::from_secs(duration_s),
             fault_duration_max_s: seed.choose("fault duration", &[15, 30, 30, 70]),
@@ -350,6 +371,11 @@ impl Plan {
         self.workloads.contains(&workload)
     }
 
+    /// Returns whether the seed begins with a node that is away until it needs a metadata snapshot.
+    pub fn has_absence(&self) -> bool {
+        self.brokers > 1 && self.seed.0.is_multiple_of(5)
+    }
+
     /// Returns the settings that all nodes share.
     pub fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings: Vec<_> = SETTINGS
@@ -358,9 +384,15 @@ impl Plan {
             .filter(|(_, value)| !value.is_empty())
             .collect();
 
+        let mut replace = |(key, value): (&'static str, &str)| {
+            settings.retain(|(other, _)| *other != key);
+            settings.push((key, value.to_owned()));
+        };
         if self.runs(Workload::ExpiringTopics) {
-            settings.retain(|(key, _)| FREQUENT_CLEANUP.iter().all(|(other, _)| key != other));
-            settings.extend(FREQUENT_CLEANUP.map(|(key, value)| (key, value.to_owned())));
+            FREQUENT_CLEANUP.into_iter().for_each(&mut replace);
+        }
+        if self.has_absence() {
+            FREQUENT_SNAPSHOTS.into_iter().for_each(&mut replace);
         }
 
         // Removes the default of a node without a configuration file.

@@ -12,7 +12,7 @@
 //! A volume is a simulated disk with one log directory. It knows which bytes are synced. A stream
 //! is a topic whose acknowledged records the simulator checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -108,17 +108,19 @@ fn entry<'a>(volume: &'a Volume, name: &str) -> Option<&'a Inode> {
 }
 
 /// Returns the offsets of a checkpoint file by the directory name of their partition. A node
-/// ignores a truncated file.
+/// ignores a truncated or malformed file.
 fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     let Some(inode) = entry(volume, checkpoint) else {
         return BTreeMap::new();
     };
-    let text = String::from_utf8_lossy(inode.file.written());
+    let text = str::from_utf8(inode.file.written()).unwrap_or_default();
 
     // After the version and the number of entries, each line has the form `topic partition offset`.
     let parse = |line: &str| {
         let (partition, offset) = line.rsplit_once(' ')?;
-        Some((partition.replace(' ', "-"), offset.parse().ok()?))
+        let (topic, index) = partition.split_once(' ')?;
+        let index: i32 = index.parse().ok()?;
+        Some((format!("{topic}-{index}"), offset.parse().ok()?))
     };
     let offsets: BTreeMap<_, _> = text.lines().filter_map(parse).collect();
 
@@ -130,6 +132,11 @@ fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     } else {
         BTreeMap::new()
     }
+}
+
+/// Returns the log start offset that the checkpoint has for the directory of a partition.
+pub fn checkpointed_log_start(volume: &Volume, partition: &str) -> Option<i64> {
+    offsets(volume, LOG_STARTS).remove(partition)
 }
 
 /// Returns the start of each log on a volume that has a batch.
@@ -217,9 +224,13 @@ fn check_volume(volume: &Volume) -> Result<()> {
 
 /// Checks that the files of a log are synced as far as promised.
 fn check_log(volume: &Volume, log: &Inode, promise: &Promise) -> Result<()> {
+    let linked: BTreeSet<_> = log.synced_entries.values().collect();
     for (name, id) in &log.entries {
         let file = &volume.inode(*id).file;
-        let Some(unsynced_position) = file.first_unsynced_byte() else {
+
+        // A segment without a synced directory entry can disappear as a whole.
+        let may_vanish = name.ends_with(".log") && !linked.contains(id);
+        let Some(unsynced_position) = may_vanish.then_some(0).or(file.first_unsynced_byte()) else {
             continue;
         };
 

@@ -90,6 +90,11 @@ super::rows! {
     /// Each process of a broker starts fenced with a higher epoch, and the controller writes
     /// records only for its current epoch. KIP-631.
     BROKER_EPOCH_IDENTIFIES_PROCESS,
+    /// A broker counts as caught up only after it has applied its own registration. KIP-631.
+    BROKER_CATCHES_UP_FIRST,
+    /// Without early fencing, a broker is neither fenced nor replaced during its session, unless it
+    /// requests that. This also holds across a failover of the controller. KIP-631.
+    BROKER_SESSION_LASTS,
     /// A block of producer ids is committed before its use, and neither a block nor an id is given
     /// out twice. KIP-730.
     PRODUCER_ID_BLOCKS_ARE_DISJOINT,
@@ -152,12 +157,17 @@ super::rows! {
     ISR_CHANGES_ARE_FENCED,
     /// A leader removes no follower that keeps up. Documentation of `replica.lag.time.max.ms`.
     CAUGHT_UP_FOLLOWERS_STAY,
+    /// A leader adds a follower to the ISR only if it has reached the start of the leader epoch.
+    /// KAFKA-7128, Kafka's `Partition.isFollowerInSync`.
+    JOINING_FOLLOWER_HAS_CAUGHT_UP,
     /// A follower leaves the ISR after it has lagged for `replica.lag.time.max.ms`, and returns
     /// when it has caught up. Documentation of that setting.
     ISR_FOLLOWS_THE_LAG,
     /// Each change of a partition increases its partition epoch. A new leader or a removed replica
     /// increases its leader epoch. KIP-455, KIP-631.
     EPOCHS_INCREASE,
+    /// A PartitionChangeRecord changes exactly the fields that it has. KIP-631, KIP-858, KIP-966.
+    PARTITION_FOLLOWS_ITS_RECORDS,
     /// The ISR and the ELR are disjoint sets of replicas, and the leader is in the ISR. KIP-966.
     MEMBERS_ARE_REPLICAS,
     /// No leader or ISR member is fenced, shutting down, or in a log directory that has failed.
@@ -316,6 +326,9 @@ super::rows! {
     /// An offset disappears only on request or after the retention time, and not while a member
     /// subscribes to its topic. KIP-211, KIP-496.
     OFFSET_IS_RETAINED,
+    /// A running coordinator deletes the offsets of a deleted topic. Kafka's
+    /// `GroupCoordinator.onPartitionsDeleted`.
+    OFFSETS_END_WITH_TOPIC,
     /// An acknowledged deletion has removed the offsets or the group, and an unused offset or an
     /// empty group can be deleted. KIP-229, KIP-496.
     GROUP_DELETION_IS_CORRECT,
@@ -421,6 +434,8 @@ super::rows! {
     DELETED_RECORDS_DO_NOT_RETURN,
     /// A broker deletes a replica only with its topic, or after a reassignment or a move. KIP-516.
     ASSIGNED_REPLICAS_ARE_KEPT,
+    /// A broker deletes or sets aside the replicas that it no longer has. KIP-455, KIP-516.
+    UNASSIGNED_REPLICAS_ARE_REMOVED,
     /// A topic never inherits the records of a deleted topic with the same name. KIP-516.
     NEW_TOPICS_START_EMPTY,
 

@@ -34,6 +34,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::info;
 
+pub use self::producers::TOPIC as LEDGER_TOPIC;
 pub use self::producers::pipeline::write_burst;
 pub use self::replicas::{ACKS_ALL, Probe};
 pub use self::stream::Stream;
@@ -95,10 +96,10 @@ impl Load {
             let has_share_groups = feature_level("share.version").await? > 0;
             load.spawn(groups::run(cluster, has_consumer_groups, has_share_groups));
         }
-        if plan.runs(Workload::ShareGroup) && feature_level("share.version").await? > 0 {
+        if plan.runs(Workload::ShareGroup) {
             load.spawn(share::run(cluster));
         }
-        if plan.runs(Workload::StreamsGroup) && feature_level("streams.version").await? > 0 {
+        if plan.runs(Workload::StreamsGroup) {
             load.spawn(streams::run(cluster));
         }
 
