@@ -26,15 +26,15 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::actions::{
-    Action, ENDINGS, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS, PROCEDURES, background_rules,
-    choose, run_one,
+    ABSENCES, Action, ENDINGS, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS, PROCEDURES,
+    background_rules, choose, run_one,
 };
 use crate::checks::limits::MayTake;
 use crate::checks::{durability, leaks, must, recovery, replicas};
 use crate::cluster::{CLIENT_ADDRESS, Cluster, any, feature_level, one_in, wait_up_to};
 use crate::guarantees::tolerances::{LOSS_NEEDS_ELR, NO_BLACKOUT_WITH_TIERED_STORAGE};
 use crate::kernel::{self, Process};
-use crate::load::Load;
+use crate::load::{self, Load};
 use crate::plan::{Plan, Seed};
 use crate::report::{self, now};
 use crate::{guarantees, observer};
@@ -105,7 +105,9 @@ async fn simulate(plan: Plan) -> Result<()> {
     recovery::create_probe_topic(cluster).await;
 
     let load = Load::start(cluster).await?;
-    if cluster.plan.min_isr > 1 && cluster.plan.seed.enables("opening") {
+    if cluster.plan.has_absence() {
+        any(ABSENCES)?.run(cluster).await;
+    } else if cluster.plan.min_isr > 1 && cluster.plan.seed.enables("opening") {
         any(OPENINGS)?.run(cluster).await;
     }
 
@@ -114,6 +116,7 @@ async fn simulate(plan: Plan) -> Result<()> {
     let steps_max = STEPS_MAX - if has_ending { ENDING_STEPS } else { 0 };
     while now() < end && kernel::with(|kernel| kernel.steps) < steps_max {
         round(cluster).await?;
+        load::ensure_stream(cluster).await;
         wait_up_to(5).await;
     }
     if has_ending {
@@ -193,10 +196,10 @@ async fn round(cluster: &'static Cluster) -> Result<()> {
 /// Runs one failover after the other, concurrently with a few other actions.
 async fn run_failovers(cluster: &'static Cluster) -> Result<()> {
     let mut others = choose(cluster, FAULTS, 0..=1);
-    others.extend(choose(cluster, OPERATIONS, 0..=4));
+    others.extend(choose(cluster, OPERATIONS, 1..=6));
 
     let failovers = async {
-        for action in choose(cluster, FAILOVERS, 3..=6) {
+        for action in choose(cluster, FAILOVERS, 4..=8) {
             action.run(cluster).await;
             wait_up_to(6).await;
         }

@@ -4,6 +4,7 @@
 //! An error of an action means that it does not apply or was refused, which is normal during
 //! faults. A failed check, which is called a finding, instead ends the run with `report::fail`.
 
+mod absence;
 mod failovers;
 mod faults;
 mod impairments;
@@ -32,7 +33,7 @@ pub struct Action {
     function: fn(&'static Cluster) -> LocalBoxFuture<'static, Result<()>>,
 }
 
-/// Lists functions of modules as actions with the same names.
+/// Lists functions of modules as actions with the same names. A repeated one is chosen more often.
 macro_rules! actions {
     ($($module:ident: $($name:ident),* $(,)?);*) => {
         &[$($(Action {
@@ -55,12 +56,16 @@ pub const FAULTS: &[Action] = actions![faults:
 /// The faults and operations that move a role to another node within seconds.
 pub const FAILOVERS: &[Action] = actions![failovers:
     quorum_leader, partition_leader, rejoining_replica, coordinator, swap_leaders,
+    depose_unaware_leader;
+    replication: stall_replication;
+    faults: interrupt_file_changes, interrupt_file_changes;
+    quorum: isolate_quorum_leader, competing_candidates,
 ];
 
 /// Faults and mistakes that destroy data of one node. They start in a healthy cluster, one at a
 /// time.
 pub const LOSSES: &[Action] = actions![losses:
-    power_loss, partial_blackout,
+    power_loss, power_loss, power_loss, power_loss, partial_blackout, partial_blackout,
     damaged_files, failing_segments, missing_files, missing_partitions, returned_files,
     empty_volume, old_volume, empty_controllers, damage_on_all_replicas,
 ];
@@ -87,6 +92,9 @@ pub const PROCEDURES: &[Action] = actions![procedures:
 
 /// The faults with which a part of the seeds begin. They need a minimum ISR of at least 2.
 pub const OPENINGS: &[Action] = actions![retries: restart_stalled_leader];
+
+/// The fault that precedes the rounds if [`Plan::has_absence`](crate::plan::Plan::has_absence).
+pub const ABSENCES: &[Action] = actions![absence: long_absence];
 
 /// The procedures with which a part of the seeds end.
 pub const ENDINGS: &[Action] = actions![outages: outage, outage, outage, stalled_leader];

@@ -34,6 +34,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tracing::info;
 
+pub use self::producers::TOPIC as LEDGER_TOPIC;
 pub use self::producers::pipeline::write_burst;
 pub use self::replicas::{ACKS_ALL, Probe};
 pub use self::stream::Stream;
@@ -95,10 +96,10 @@ impl Load {
             let has_share_groups = feature_level("share.version").await? > 0;
             load.spawn(groups::run(cluster, has_consumer_groups, has_share_groups));
         }
-        if plan.runs(Workload::ShareGroup) && feature_level("share.version").await? > 0 {
+        if plan.runs(Workload::ShareGroup) {
             load.spawn(share::run(cluster));
         }
-        if plan.runs(Workload::StreamsGroup) && feature_level("streams.version").await? > 0 {
+        if plan.runs(Workload::StreamsGroup) {
             load.spawn(streams::run(cluster));
         }
 
@@ -136,6 +137,21 @@ impl Load {
         self.clients.join_all().await;
         Ok(())
     }
+}
+
+/// Starts another stream if operations have deleted all streams that must keep their records.
+pub async fn ensure_stream(cluster: &'static Cluster) {
+    let streams = &cluster.streams;
+    if streams.borrow().iter().any(|it| !it.may_lose_records.get()) {
+        return;
+    }
+
+    let name = format!("stream{}", fastrand::u32(..));
+    let expires = false;
+    let stream = Stream::start(cluster, &name, expires).await;
+
+    // No operation enables unclean elections for the first stream.
+    streams.borrow_mut().insert(0, stream);
 }
 
 /// Runs the history checker until the load ends. After a finding, its history is in `directory`.

@@ -116,7 +116,7 @@ impl History {
         }
 
         let mut originals = Vec::new();
-        for batch in &change.added {
+        for batch in change.added.iter().chain(&change.after_damage) {
             let header = &batch.header;
             let position = (partition, header.last_offset(), header.leader_epoch);
             let known = self.positions.get(&position).copied();
@@ -141,6 +141,10 @@ impl History {
     pub fn record_losses(&mut self, world: &World<'_>) {
         let losses = world.nodes_with_losses().map(|node| (node, world.now));
         self.damaged_at.extend(losses);
+    }
+
+    pub fn has_had_loss(&self) -> bool {
+        !self.damaged_at.is_empty()
     }
 
     /// Returns whether a batch is new, rather than a copy or the result of a compaction.

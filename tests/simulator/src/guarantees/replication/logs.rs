@@ -8,10 +8,12 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use ottla_storage::batch::BatchHeader;
+use ottla_storage::batch::control::EndTxn;
 
 use super::brokers::Brokers;
 use super::commits::eligible_replicas;
 use super::history::{History, Written, batch_before};
+use crate::checks::durability::checkpointed_log_start;
 use crate::guarantees::require;
 use crate::guarantees::tolerances::DAMAGED_REPLICA_IS_NOT_CHECKED;
 use crate::observer::{Batch, Cause, Log, LogChange, Loss, World};
@@ -26,7 +28,7 @@ impl History {
         self.log_ids.insert(change.log.id);
 
         if change.cause == Cause::Node {
-            for batch in &change.added {
+            for batch in change.added.iter().chain(&change.after_damage) {
                 self.check_added(world, brokers, change, batch)?;
             }
         }
@@ -71,8 +73,9 @@ impl History {
 
         let leader = self.leader_of(header.leader_epoch);
         let is_empty = header.record_count == 0;
+        let is_append = change.is_append() || !change.after_damage.is_empty();
         // A follower also fetches the abort markers that its leader has put into a dropped range.
-        let may_be_repair = if change.is_append() {
+        let may_be_repair = if is_append {
             self.is_dropped(header) && header.leader_epoch < self.latest().leader_epoch
         } else {
             self.may_be_affected(log.node, header)
@@ -94,7 +97,7 @@ impl History {
 
         // A repair replaces lost records by empty batches and markers. Other unknown batches are
         // appends of their leader that a hole has hidden.
-        let is_replacement = is_empty || (header.is_control() && !change.is_append());
+        let is_replacement = is_empty || (header.is_control() && !is_append);
         if is_replacement {
             require!(
                 ONLY_UNCOMMITTED_RECORDS_ARE_DROPPED,
@@ -163,18 +166,20 @@ impl History {
         let key = (epoch, header.base_offset);
         let process = world.kernel.caller_id();
 
+        let is_recovery = self.is_marker_of_recovery(world, log, batch);
         let writer = *self.writers.entry(epoch).or_insert(process);
         let known = &self.states_of(brokers, process, world.now)[0].partition;
         require!(
             ONLY_THE_LEADER_APPENDS,
-            writer == process && epoch >= known.leader_epoch,
+            (writer == process && epoch >= known.leader_epoch) || is_recovery,
             "{log} has appended {batch} after a restart, or although it knows epoch {}",
             known.leader_epoch
         );
 
         // A leader undoes an append that has failed, and then assigns its offsets again.
         let previous = batch_before(log, header.base_offset);
-        let is_replicated = self.written.get(&key).is_some_and(|it| it.copies.len() > 1);
+        let is_replicated =
+            !is_recovery && self.written.get(&key).is_some_and(|it| it.copies.len() > 1);
         require!(
             LOGS_MATCH,
             !is_replicated && previous.is_none_or(|it| it.header.leader_epoch <= epoch),
@@ -201,6 +206,17 @@ impl History {
         Ok(())
     }
 
+    /// Returns whether an only replica aborts a transaction whose end a power loss may have
+    /// destroyed. It does so in the last epoch of its log, before it leads again.
+    fn is_marker_of_recovery(&self, world: &World<'_>, log: &Log, batch: &Batch) -> bool {
+        let state = self.latest();
+        let process = world.kernel.caller_id();
+        world.loss(log.node) == Some(Loss::UnsyncedData)
+            && state.replicas == [log.node]
+            && self.writers.get(&state.leader_epoch) != Some(&process)
+            && matches!(batch.marker(), Some((EndTxn::Abort, _)))
+    }
+
     /// Checks the removal of the batches from `first` on.
     fn check_truncation(&self, world: &World<'_>, change: &LogChange, first: &Batch) -> Result<()> {
         let log = &change.log;
@@ -213,9 +229,13 @@ impl History {
         let is_eligible = eligible_replicas(world.metadata.image(), state).contains(&log.node);
         let loses_committed_records =
             self.is_committed(&first.header) && !self.has_committed_log(world, log.node);
+        // After a power loss, a log can end before its start offset, and is then emptied.
+        let volume = &world.kernel.volumes[log.id.0];
+        let start = checkpointed_log_start(volume, &format!("{}-{}", log.topic, log.partition));
+        let are_all_deleted = start >= Some(self.committed_end());
         require!(
             ELIGIBLE_REPLICAS_ARE_COMPLETE,
-            !is_eligible || !loses_committed_records,
+            !is_eligible || !loses_committed_records || are_all_deleted,
             "{log} has removed the committed {first}, and the partition is {state:?}"
         );
 
