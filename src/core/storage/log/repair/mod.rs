@@ -46,7 +46,7 @@ use crate::error::{CleanError, StorageError};
 use crate::names::FileKind;
 use crate::producer_state::ProducerState;
 use crate::quarantine::Reason;
-use crate::segment::{Segment, Segments, index_of};
+use crate::segment::{OFFSET_SPAN_MAX, Segment, Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
 type Result<T> = std::result::Result<T, CleanError>;
@@ -352,6 +352,7 @@ impl Rewrite<'_> {
         }
 
         self.open_replacements_up_to(batch.last_offset())?;
+        self.open_segment_if_out_of_span(batch)?;
         let is_full = self
             .output
             .as_ref()
@@ -482,6 +483,22 @@ impl Rewrite<'_> {
                 _ => return Ok(()),
             }
         }
+    }
+
+    /// Starts a new segment if the indexes of the current one cannot address `batch`. A segment of
+    /// a compacted log can end with a gap of any size, in which another replica has batches.
+    fn open_segment_if_out_of_span(&mut self, batch: &AnyBatch) -> Result<()> {
+        let is_out_of_span = |base: &i64| batch.last_offset() - base > OFFSET_SPAN_MAX;
+        if !self.bases.last().is_some_and(is_out_of_span) {
+            return Ok(());
+        }
+
+        let lowest_offset = match batch {
+            AnyBatch::Current(header) => header.base_offset,
+            // The header of a compressed message set contains only its last offset.
+            AnyBatch::Legacy(message) => message.offset - OFFSET_SPAN_MAX / 2,
+        };
+        self.open_segment(lowest_offset.max(self.next_offset))
     }
 
     /// Completes the current output, and starts a segment at `base`.
