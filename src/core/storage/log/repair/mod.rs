@@ -566,6 +566,7 @@ impl Rewrite<'_> {
             log.cleaning.truncated(self.offsets.start);
             let writer = self.lock_unchanged()?;
             log.lower_checkpoints(&writer)?;
+            self.remove_inner_snapshots(&writer)?;
         }
 
         // The old files go to the quarantine unless each of their bytes was copied to the new ones.
@@ -581,6 +582,19 @@ impl Rewrite<'_> {
             log.segments.count_truncation();
         }
         Ok(self.old.len())
+    }
+
+    /// Removes the producer snapshots inside the rewritten offsets. They may list an open
+    /// transaction whose marker the new segments lack, which a replay would leave open forever.
+    fn remove_inner_snapshots(&self, _writer: &Writer) -> Result<()> {
+        let log = self.log;
+        for offset in offsets_of(&log.dir, FileKind::Snapshot)? {
+            if self.offsets.start < offset && offset < self.offsets.end {
+                let path = log.dir.file(FileKind::Snapshot, offset);
+                log.disk().remove(&path)?;
+            }
+        }
+        Ok(())
     }
 
     /// Links the old `.log` files into the quarantine, and returns their paths there.
