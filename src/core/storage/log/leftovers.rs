@@ -187,6 +187,12 @@ fn finish_swaps(partition_dir: &PartitionDir, quarantine: Quarantine<'_>) -> Res
         }
     }
 
+    // If an old segment outlasted the renames of the other ones, the next start could take its
+    // `.swap` files for outdated.
+    if !swaps.is_empty() {
+        partition_dir.disk.sync_dir(&dir)?;
+    }
+
     for (name, _) in &swaps {
         if let Some(final_name) = name.strip_suffix(SWAP_SUFFIX) {
             partition_dir

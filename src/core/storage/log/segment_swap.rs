@@ -158,6 +158,13 @@ impl Log {
             old_files.extend(segment.mark_files_deleted(&FILES)?);
         }
 
+        // Startup discards a single `.log.swap` file if the old segment ends later, so no old
+        // segment may outlast the first rename. A failed sync must not leave the log without its
+        // files; the caller syncs again, and reports a lasting error.
+        if bases.len() > 1 {
+            drop(self.disk().sync_dir(&self.dir.path()));
+        }
+
         let mut new = Vec::new();
         for base in bases {
             self.rename_files(*base, SWAP_SUFFIX, "")?;
