@@ -187,17 +187,22 @@ fn finish_swaps(partition_dir: &PartitionDir, quarantine: Quarantine<'_>) -> Res
         }
     }
 
-    // If an old segment outlasted the renames of the other ones, the next start could take its
-    // `.swap` files for outdated.
-    if !swaps.is_empty() {
-        partition_dir.disk.sync_dir(&dir)?;
-    }
-
-    for (name, _) in &swaps {
-        if let Some(final_name) = name.strip_suffix(SWAP_SUFFIX) {
-            partition_dir
-                .disk
-                .rename(&dir.join(name), &dir.join(final_name))?;
+    // Each step must be durable before the next one. Otherwise, the next start could discard the
+    // last `.log.swap` file as outdated, keep an old index, or remove a new one.
+    let (logs, indexes): (Vec<_>, Vec<_>) = swaps
+        .iter()
+        .map(|(name, _)| name)
+        .partition(|name| name.contains(FileKind::Log.suffix()));
+    for names in [logs, indexes] {
+        if !names.is_empty() {
+            partition_dir.disk.sync_dir(&dir)?;
+        }
+        for name in names {
+            if let Some(final_name) = name.strip_suffix(SWAP_SUFFIX) {
+                partition_dir
+                    .disk
+                    .rename(&dir.join(name), &dir.join(final_name))?;
+            }
         }
     }
     Ok(())

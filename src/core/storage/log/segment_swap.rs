@@ -153,17 +153,35 @@ impl Log {
         bases: &[i64],
         now_ms: i64,
     ) -> Result<Vec<PathBuf>> {
+        // A failed sync must not leave the log without its files. The caller syncs again, and
+        // reports a lasting error.
+        let needs_order = self.needs_ordered_renames(old, bases);
+        let end_step = || {
+            if needs_order {
+                drop(self.disk().sync_dir(&self.dir.path()));
+            }
+        };
+
+        // Startup may discard a single `.log.swap` file as long as the old `.log` file exists.
         let mut old_files = Vec::new();
+        for segment in old {
+            old_files.extend(segment.mark_files_deleted(&[FileKind::Log])?);
+        }
+        end_step();
+
+        // Startup removes the old indexes only as long as the `.log.swap` file exists.
         for segment in old {
             old_files.extend(segment.mark_files_deleted(&FILES)?);
         }
+        end_step();
 
-        // Startup discards a single `.log.swap` file if the old segment ends later, so no old
-        // segment may outlast the first rename. A failed sync must not leave the log without its
-        // files; the caller syncs again, and reports a lasting error.
-        if bases.len() > 1 {
-            drop(self.disk().sync_dir(&self.dir.path()));
+        // Startup removes the indexes that have their final names beside a `.log.swap` file.
+        for base in bases {
+            let path = self.dir.file(FileKind::Log, *base);
+            self.disk()
+                .rename(&with_suffix(&path, SWAP_SUFFIX), &path)?;
         }
+        end_step();
 
         let mut new = Vec::new();
         for base in bases {
@@ -183,6 +201,20 @@ impl Log {
             });
         }
         Ok(old_files)
+    }
+
+    /// Returns whether the steps of a swap must become durable in their order, which not every file
+    /// system guarantees. Startup notices neither a partial replacement of several segments nor a
+    /// missing or outdated transaction index. Other swaps omit the syncs, which block appends.
+    fn needs_ordered_renames(&self, old: &[Arc<Segment>], bases: &[i64]) -> bool {
+        let txn_index = |base| self.dir.file(FileKind::TxnIndex, base);
+        let has_old_index = old
+            .iter()
+            .any(|segment| txn_index(segment.base_offset()).exists());
+        let has_new_index = bases
+            .iter()
+            .any(|base| with_suffix(&txn_index(*base), SWAP_SUFFIX).exists());
+        bases.len() > 1 || has_old_index || has_new_index
     }
 
     /// Opens a new segment whose files have their final names.
