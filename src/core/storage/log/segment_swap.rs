@@ -83,6 +83,10 @@ impl Log {
     /// rename commits all segments at once.
     fn commit_cleaned(&self, bases: &[i64]) -> Result<()> {
         for base in bases.iter().rev() {
+            if bases.len() > 1 && bases.first() == Some(base) {
+                // The final rename must not become durable without the earlier ones.
+                self.disk().sync_dir(&self.dir.path())?;
+            }
             self.rename_files(*base, CLEANED_SUFFIX, SWAP_SUFFIX)?;
         }
         self.disk().sync_dir(&self.dir.path())
@@ -96,6 +100,11 @@ impl Log {
     fn revert_to_cleaned(&self, bases: &[i64]) -> Result<()> {
         for base in bases {
             self.rename_files(*base, SWAP_SUFFIX, CLEANED_SUFFIX)?;
+            if bases.len() > 1 && bases.first() == Some(base) {
+                // Only the first segment cancels all of them. The others are renamed even if the
+                // sync fails, because the caller does not remove `.swap` files.
+                drop(self.disk().sync_dir(&self.dir.path()));
+            }
         }
         self.disk().sync_dir(&self.dir.path())
     }
