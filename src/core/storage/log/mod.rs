@@ -100,7 +100,7 @@ use crate::quarantine::Quarantine;
 use crate::segment::{SegmentLimits, Segments};
 use state::{
     AppendLock, CheckpointEntries, CompactionState, Damage, FlushState, Gaps, LeaderEpochs,
-    Offsets, SegmentList, Writer, first_damaged_offset,
+    Offsets, SegmentList, Writer,
 };
 
 pub use append::{AppendError, AppendInfo};
@@ -406,7 +406,14 @@ impl Log {
 
     /// Returns the first offset from the log start offset on that is known to be damaged.
     pub fn first_damaged_offset(&self) -> Option<i64> {
-        first_damaged_offset(self.damage.ranges().iter(), self.local_start_offset())
+        let log_start = self.local_start_offset();
+        self.damage
+            .ranges()
+            .iter()
+            .map(|range| range.first_offset.max(log_start)..range.next_offset)
+            .filter(|offsets| !offsets.is_empty())
+            .map(|offsets| offsets.start)
+            .min()
     }
 
     pub(crate) fn partition_dir(&self) -> &Arc<PartitionDir> {

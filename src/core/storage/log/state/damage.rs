@@ -181,15 +181,3 @@ impl Damage {
 fn touches(a: &DamagedRange, b: &DamagedRange) -> bool {
     a.first_offset <= b.next_offset && b.first_offset <= a.next_offset
 }
-
-/// Returns the first offset from `log_start` on that is in one of the ranges.
-pub(crate) fn first_damaged_offset<'a>(
-    damaged_ranges: impl Iterator<Item = &'a DamagedRange>,
-    log_start: i64,
-) -> Option<i64> {
-    damaged_ranges
-        .map(|range| range.first_offset.max(log_start)..range.next_offset)
-        .filter(|offsets| !offsets.is_empty())
-        .map(|offsets| offsets.start)
-        .min()
-}

@@ -16,7 +16,7 @@ mod writer;
 
 pub(super) use checkpoints::CheckpointEntries;
 pub(crate) use compaction::{CompactionClaim, CompactionState};
-pub(super) use damage::{Damage, first_damaged_offset};
+pub(super) use damage::Damage;
 pub(super) use end::{End, LastBatch};
 pub(super) use epochs::LeaderEpochs;
 pub(super) use flush::FlushState;
