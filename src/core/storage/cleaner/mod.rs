@@ -215,7 +215,8 @@ impl Log {
         self.cleaning().retain_tombstones_until(until_ms);
     }
 
-    fn retains_tombstones(&self, now_ms: i64) -> bool {
+    /// Returns whether the time of [`Self::retain_tombstones_until`] is still ahead.
+    pub fn retains_tombstones(&self, now_ms: i64) -> bool {
         self.cleaning().retains_tombstones(now_ms)
     }
 

@@ -116,7 +116,7 @@ impl Partition {
     }
 
     /// Undoes [`Self::retain_tombstones`], by setting a time that has always passed.
-    fn release_tombstones(&self) {
+    pub(super) fn release_tombstones(&self) {
         self.log.load().retain_tombstones_until(i64::MIN);
     }
 

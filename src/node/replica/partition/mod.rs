@@ -209,6 +209,11 @@ impl Partition {
             self.traffic.resign(self.log.load().log_end_offset());
         }
 
+        // Followers rely on retained tombstones only within one leader epoch.
+        if state.leader != self.cluster.node_id {
+            self.release_tombstones();
+        }
+
         let new_leader = self.change_role(&mut role, state)?;
         debug_assert_eq!(
             role.epoch(),

@@ -26,7 +26,12 @@ impl Round<'_> {
     /// Replaces the log. Fails with [`Stop::Lost`] if no in-sync replica is intact.
     pub(super) fn copy_log(&mut self) -> Result<(), Stop> {
         let mut failure = Stop::Lost;
-        for source in self.sources.replicas.clone() {
+
+        // A replica outside the ISR continues the copy with the log of the leader, which is the
+        // first source. That log may lack tombstones and markers for the records of the others.
+        let is_behind = self.sources.consistent_end.is_none();
+        let count = if is_behind { 1 } else { usize::MAX };
+        for source in self.sources.replicas.clone().into_iter().take(count) {
             if source.is_in_sync {
                 match self.copy_log_of(source) {
                     Err(Stop::Lost) => {}
@@ -43,11 +48,18 @@ impl Round<'_> {
         log.disk().check_free_space(log.size_bytes())?;
         let survey = self.survey_log(source)?;
         log.disk().check_free_space(survey.bytes)?;
+        self.check_no_retained_tombstones()?;
 
         let end = survey.end_offset;
         let start_time = Instant::now();
         let mut rewrite = log.rewrite(i64::MIN..end, self.now_ms)?;
-        let copy = self.fetch_log(source, end, |round, batches, bounds| {
+        // The local cleaner may have removed later tombstones during the survey.
+        if log.cleaned_to() > Some(end) {
+            return Err(CleanError::Aborted.into());
+        }
+
+        let start = log.local_start_offset();
+        let copy = self.fetch_log(source, start..end, |round, batches, bounds| {
             round.append(&mut rewrite, batches, bounds)
         })?;
 
@@ -64,6 +76,7 @@ impl Round<'_> {
 
         let offsets = rewrite.offsets();
         self.append_intact(&mut rewrite, end..offsets.end, &Range::default())?;
+        self.check_no_retained_tombstones()?;
         let is_compacted_differently = true;
         let segments = rewrite.finish(is_compacted_differently)?;
 
@@ -75,6 +88,33 @@ impl Round<'_> {
         );
         self.counts.record_rewrite(segments, &[]);
         Ok(())
+    }
+
+    /// Fails if this replica leads, and retains tombstones and markers for a follower that is
+    /// catching up (decision 26). The source may have removed them. After a leader change, the
+    /// follower no longer relies on them.
+    fn check_no_retained_tombstones(&self) -> Result<(), Stop> {
+        if self.log.retains_tombstones(self.now_ms) {
+            return Err(Stop::Leading);
+        }
+        Ok(())
+    }
+
+    /// Returns whether this replica leads, and `source` is intact up to `end`, but its retention
+    /// has deleted more records. As a follower, this replica adopts the later log start offset.
+    fn source_starts_later(&mut self, source: Source, end: i64) -> Result<bool, Stop> {
+        if !self.sources.is_leader() || !self.log.config().cleanup_delete {
+            return Ok(false);
+        }
+
+        match (self.sources.fetch)(source.broker_id, self.log.local_start_offset()) {
+            Response::Deleted { log_start } => {
+                let rest = self.fetch_log(source, log_start..end, |_, _, _| Ok(()))?;
+                Ok(rest.end_offset >= end)
+            }
+            Response::Records { .. } | Response::Missing { .. } => Ok(false),
+            Response::Unavailable => Err(Stop::Waiting),
+        }
     }
 
     /// Fails with [`Stop::Lost`] unless the log of `source` can replace the local one.
@@ -90,12 +130,16 @@ impl Round<'_> {
         // The source may lack the latest records, but none that is committed or damaged.
         let damage_end = log.damaged_ranges().last().map(|range| range.next_offset);
         let required_end = log.high_watermark().max(damage_end.unwrap_or(0));
-        let survey = self.fetch_log(source, log.log_end_offset(), |_, copy, _| {
+        let offsets = log.local_start_offset()..log.log_end_offset();
+        let survey = self.fetch_log(source, offsets, |_, copy, _| {
             for (batch, bytes) in &copy.batches {
                 unconfirmed.confirm(batch, bytes);
             }
             Ok(())
         })?;
+        if survey.bytes == 0 && self.source_starts_later(source, required_end)? {
+            return Err(Stop::Leading);
+        }
         if survey.end_offset < required_end {
             return Err(Stop::Lost);
         }
@@ -130,7 +174,7 @@ impl Round<'_> {
                     records,
                     high_watermark,
                 } => (records, high_watermark),
-                Response::Missing { .. } => break,
+                Response::Missing { .. } | Response::Deleted { .. } => break,
                 Response::Unavailable => return Err(Stop::Waiting),
             };
 
@@ -146,12 +190,12 @@ impl Round<'_> {
         Ok(())
     }
 
-    /// Fetches the log of one replica up to `end`, or up to the first offset that it cannot serve.
+    /// Fetches `offsets` from one replica, up to the first offset that it cannot serve.
     /// Passes each response to `consume`, with the offsets that its batches may have.
     fn fetch_log(
         &mut self,
         source: Source,
-        end: i64,
+        offsets: Range<i64>,
         mut consume: impl FnMut(&Self, &Batches, Range<i64>) -> Result<(), Stop>,
     ) -> Result<Fetched, Stop> {
         // The batch that contains the log start offset may start before it.
@@ -160,7 +204,8 @@ impl Round<'_> {
             .segments()
             .first()
             .map_or(0, |first| first.base_offset());
-        let mut offset = self.log.local_start_offset();
+        let mut offset = offsets.start;
+        let end = offsets.end;
         let mut bytes = 0;
 
         while offset < end {

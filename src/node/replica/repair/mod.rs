@@ -17,7 +17,8 @@
 //! The Fetch requests have the replica id [`REPAIR_REPLICA_ID`]. Leaders and followers of Ottla and
 //! of Apache Kafka serve them up to their log end offset, and change no replication state. The
 //! damaged replica keeps its role: it replicates new records, and serves its intact ones to clients
-//! and to the repairs of other replicas. Only a replica that lacks a whole segment leaves the ISR.
+//! and to the repairs of other replicas. It leaves the ISR only if it lacks a whole segment, or if
+//! it cannot replace its compacted log while it leads.
 
 mod latest_values;
 mod log_copy;
@@ -313,6 +314,11 @@ impl Partition {
     /// Returns whether this replica must stay out of the ISR, because it lacks records that another
     /// replica can serve.
     pub(crate) fn is_incomplete(&self, state: &image::Partition) -> bool {
+        // The former leader stays out until its next round ends. A preferred leader election would
+        // otherwise interrupt a long copy again and again.
+        if self.repair.last_round.lock().needs_handover {
+            return true;
+        }
         self.lacks_uncopied_records() || self.awaits_missing_segment(state)
     }
 
@@ -612,6 +618,10 @@ impl Repairs {
             partition.report_completeness();
 
             if !partition.needs_repair() {
+                // Retention may have deleted the damage, and no further round ends the handover.
+                partition.repair.last_round.lock().needs_handover = false;
+                partition.report_completeness();
+
                 partition.repair.is_running.store(false, Ordering::Release);
                 return;
             }
@@ -689,7 +699,7 @@ impl Repairs {
 
             match &response {
                 Response::Records { records, .. } => fetched_bytes += records.len() as u64,
-                Response::Missing { .. } => {}
+                Response::Missing { .. } | Response::Deleted { .. } => {}
                 Response::Unavailable => *client = None,
             }
             drop(respond.send(response));
@@ -822,7 +832,14 @@ async fn fetch(
             } else {
                 None
             };
-            Response::Missing { next_offset }
+
+            let is_out_of_range = fetched.error == ErrorCode::OffsetOutOfRange;
+            match next_offset {
+                Some(log_start) if is_out_of_range && log_start < i64::MAX => {
+                    Response::Deleted { log_start }
+                }
+                _ => Response::Missing { next_offset },
+            }
         }
 
         error @ ErrorCode::TopicAuthorizationFailed => {

@@ -39,11 +39,18 @@ pub(super) struct Outcome {
     pub is_waiting: bool,
     /// Whether a local file could not be read or written.
     pub has_failed: bool,
+    /// Whether this replica must hand over its leadership before it can copy a compacted log.
+    pub needs_handover: bool,
+    /// Whether a requested rewrite stays pending, because no in-sync replica is intact.
+    pub is_postponed: bool,
 }
 
 impl Outcome {
     /// Returns whether a prompt retry would end in the same way.
     pub fn needs_slow_retry(&self) -> bool {
+        if self.is_postponed {
+            return true;
+        }
         self.has_failed || (!self.lost.is_empty() && !self.is_waiting)
     }
 }
@@ -74,6 +81,8 @@ struct Plan {
     refetched: Range<i64>,
     /// Whether the fetched batches may be compacted differently than the local ones.
     is_compacted_differently: bool,
+    /// Whether the requested offsets reach the log end.
+    is_log_end_requested: bool,
 }
 
 /// Availability of a range of offsets on the other replicas.
@@ -108,6 +117,8 @@ pub(super) enum Stop {
     Waiting,
     /// No usable replica has the records, and their loss is not accepted.
     Lost,
+    /// A source is intact, but this replica can copy its log only as a follower.
+    Leading,
     /// The local rewrite has failed or was aborted.
     Local(CleanError),
 }
@@ -169,6 +180,11 @@ impl Round<'_> {
             // round starts from the new state.
             Err(Stop::Lost | Stop::Local(CleanError::Aborted)) => {}
             Err(Stop::Waiting) => self.outcome.is_waiting = true,
+            Err(Stop::Leading) => {
+                let partition = self.log.topic_partition();
+                tracing::info!(%partition, "handing over the leadership to copy a compacted log");
+                self.outcome.needs_handover = true;
+            }
             Err(Stop::Local(error)) => {
                 // The rewrite may have hit damage that was unknown. The next round includes it.
                 if let CleanError::Storage(cause) = &error
@@ -214,6 +230,7 @@ impl Round<'_> {
             damaged,
             refetched: Range::default(),
             is_compacted_differently: false,
+            is_log_end_requested: requested.contains(&(self.log.log_end_offset() - 1)),
         };
         if !self.log.is_uncompacted() {
             plan.is_compacted_differently = !is_exact || !requested.is_empty();
@@ -222,7 +239,8 @@ impl Round<'_> {
         } else {
             // Without compaction, an offset gap of the sources does not explain the damaged bytes.
             let drops_batches = plan.damaged.iter().any(|(range, survey)| {
-                survey.is_compacted && survey.bytes < range.end - range.position
+                // A range without bytes has lost its file, which had at least one batch.
+                survey.is_compacted && survey.bytes < (range.end - range.position).max(1)
             });
             if drops_batches && !self.accept_or_report(&plan) {
                 return Err(Stop::Lost);
@@ -270,6 +288,12 @@ impl Round<'_> {
     /// permits the mixture of the replicas. A segment without damage keeps its batches.
     fn mix_where_accepted(&mut self, plans: &[Plan]) -> Result<(), Stop> {
         for plan in plans {
+            // A follower whose log ends inside a dropped batch would repeat its request at once.
+            if plan.damaged.is_empty() && plan.is_log_end_requested && !self.sources.is_leader() {
+                self.outcome.is_postponed = true;
+                continue;
+            }
+
             if self.accept_or_report(plan) {
                 self.rewrite(plan)?;
             }

@@ -41,10 +41,14 @@ pub(crate) enum Response {
         records: Bytes,
         high_watermark: i64,
     },
-    /// The offset is damaged or outside the log, and so are all offsets before `next_offset`, if
+    /// The offset is damaged or beyond the log end, and so are all offsets before `next_offset`, if
     /// the replica has reported it.
     Missing {
         next_offset: Option<i64>,
+    },
+    /// The offset is below the log start offset of the replica.
+    Deleted {
+        log_start: i64,
     },
     /// The replica did not respond, or is in another leader epoch.
     Unavailable,
@@ -112,6 +116,11 @@ struct Fallbacks {
 struct NoResponse;
 
 impl Sources<'_> {
+    /// Returns whether the local replica is the leader.
+    pub fn is_leader(&self) -> bool {
+        self.consistent_end == Some(i64::MAX)
+    }
+
     /// Returns the next batches of `offsets` from the first replica that has them. A batch with
     /// records is rejected if it starts before `floor`.
     pub fn find(&mut self, offsets: Range<i64>, floor: i64, local: Local) -> Found {
@@ -214,6 +223,11 @@ impl Sources<'_> {
             Response::Missing { next_offset } => {
                 let next_offset = next_offset.unwrap_or(offsets.start);
                 return Found::Missing { next_offset };
+            }
+            Response::Deleted { log_start } => {
+                return Found::Missing {
+                    next_offset: log_start,
+                };
             }
             Response::Unavailable => return Found::Unavailable,
         };
@@ -339,7 +353,7 @@ impl Sources<'_> {
 
         let next = match (self.fetch)(source.broker_id, offset) {
             Response::Records { mut records, .. } => split_valid_batch(&mut records),
-            Response::Missing { .. } => None,
+            Response::Missing { .. } | Response::Deleted { .. } => None,
             Response::Unavailable => return Err(NoResponse),
         };
         let is_shared = next.is_some_and(|(next, _)| {
@@ -357,7 +371,7 @@ impl Sources<'_> {
         for source in &self.replicas {
             let may_have_copy = match (self.fetch)(source.broker_id, lost.start) {
                 Response::Records { records, .. } => AnyBatch::parse(&records).is_ok_and(is_copy),
-                Response::Missing { .. } => false,
+                Response::Deleted { .. } | Response::Missing { .. } => false,
                 Response::Unavailable => true,
             };
             if may_have_copy {

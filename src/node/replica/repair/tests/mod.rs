@@ -131,11 +131,14 @@ async fn the_log_start_offset_of_a_source_ends_the_search_outside_its_log() {
     let mut node = TestNode::new(1);
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
 
-    for (offset, expected) in [(0, 100), (101, i64::MAX)] {
-        let response = fetch(&OutOfRange, &node.partition(0), 0, offset).await;
-        assert!(matches!(
-            response,
-            Ok(Response::Missing { next_offset }) if next_offset == Some(expected)
-        ));
-    }
+    let before = fetch(&OutOfRange, &node.partition(0), 0, 0).await;
+    assert!(matches!(before, Ok(Response::Deleted { log_start: 100 })));
+
+    let after = fetch(&OutOfRange, &node.partition(0), 0, 101).await;
+    assert!(matches!(
+        after,
+        Ok(Response::Missing {
+            next_offset: Some(i64::MAX)
+        })
+    ));
 }
