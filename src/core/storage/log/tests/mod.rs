@@ -17,6 +17,7 @@ mod model;
 mod old_formats;
 mod power;
 mod repair;
+mod segment_swap;
 mod threads;
 mod tiering;
 mod transactions;

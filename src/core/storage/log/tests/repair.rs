@@ -339,3 +339,70 @@ fn a_repair_keeps_the_producers_whose_batches_are_deleted() {
     let resent = data(&bench, 7, 0, 0, &["deleted"], false).unwrap();
     assert!(resent.duplicate);
 }
+
+#[test]
+fn a_batch_beyond_the_offset_span_of_a_segment_starts_a_new_one() {
+    let batch_at = |base_offset| {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_offset,
+            leader_epoch: 0,
+            ..BatchOptions::default()
+        });
+        builder.append(base_offset, Some(b"key"), Some(b"value"), &[]);
+        builder.build()
+    };
+    let offsets @ [first, fetched, last] = [0, 2_900_000_000, 3_000_000_000];
+
+    let dir = tempfile::tempdir().unwrap();
+    for base in [first, last] {
+        let path = dir.path().join(FileKind::Log.file_name(base));
+        std::fs::write(path, batch_at(base)).unwrap();
+    }
+    let config = Arc::new(LogConfig {
+        cleanup_compact: true,
+        ..LogConfig::default()
+    });
+    let log = open(dir.path(), &config, synced_to(last + 1));
+
+    let mut rewrite = log.rewrite(first..last, 0).unwrap();
+    for bytes in [first, fetched].map(batch_at) {
+        let batch = batch::AnyBatch::parse(&bytes).unwrap();
+        rewrite.append(&batch, &bytes).unwrap();
+    }
+    rewrite.finish(true).unwrap();
+
+    let bases: Vec<_> = log.segments().iter().map(|s| s.base_offset()).collect();
+    assert_eq!(bases, offsets);
+    assert_eq!(
+        read_from(&log, 0, 1000, ReadBound::LogEnd),
+        offsets.map(|offset| (offset, "value".to_owned()))
+    );
+}
+
+#[test]
+fn a_truncation_does_not_reopen_a_transaction_that_the_source_has_compacted_away() {
+    let bench = Bench::new(LogConfig {
+        segment_ms: 100,
+        ..LogConfig::default()
+    });
+    let log = &bench.log;
+    data(&bench, 1, 0, 0, &["removed"], true).unwrap();
+    bench.append(2000, &["kept"]);
+    end(&bench, 1, 1, EndTxn::Commit);
+    bench.append(2000, &["kept"]);
+    produce(log, batch_of(2000, &["truncated"]), 0).unwrap();
+    assert!(bench.file(&FileKind::Snapshot.file_name(1)).exists());
+
+    log.set_config(Arc::new(LogConfig {
+        cleanup_compact: true,
+        ..LogConfig::default()
+    }));
+    let mut rewrite = log.rewrite(0..5, 0).unwrap();
+    for kept in [1..2, 3..5] {
+        rewrite.copy(kept, false).unwrap();
+    }
+    rewrite.finish(true).unwrap();
+
+    log.truncate_to(4).unwrap();
+    assert_eq!(log.last_stable_offset(), 4);
+}
