@@ -305,19 +305,29 @@ fn check_objects(cluster: &Cluster, topic: &NewTopic, end_ms: i64) -> Result<()>
     let batches = read(oldest)?;
     let oldest_end = batches.last().map_or(0, |last| last.header.next_offset());
     let mut later_sizes = BTreeMap::new();
+    let mut overlapping = Vec::new();
     for (path, _) in later {
-        for batch in read(path)? {
+        let other = read(path)?;
+        for batch in &other {
             later_sizes.insert(batch.header.base_offset, batch.bytes.len() as i64);
+        }
+        if other.iter().any(|it| it.header.base_offset < oldest_end) {
+            overlapping.push(other);
         }
     }
     let later_bytes: i64 = later_sizes.values().sum();
-    let is_overlapped = later_sizes.range(..oldest_end).next().is_some();
 
+    let retention_ms = setting(topic, "retention.ms");
     let is_surplus = setting(topic, "retention.bytes").is_some_and(|bytes| later_bytes > bytes);
-    let is_old = have_expired(&batches, setting(topic, "retention.ms"), end_ms);
+    let is_old = have_expired(&batches, retention_ms, end_ms);
+
+    // Any overlap lowers the size that a leader counts, but only newer records delay an expiry.
+    let is_held_back = overlapping
+        .iter()
+        .any(|other| !is_old || !have_expired(other, retention_ms, end_ms));
     require!(
         OBSOLETE_RECORDS_ARE_REMOVED,
-        !(is_surplus || is_old) || OVERLAPPED_SEGMENT_STAYS.excuses(is_overlapped),
+        !(is_surplus || is_old) || OVERLAPPED_SEGMENT_STAYS.excuses(is_held_back),
         "the store still has {oldest}"
     );
 
