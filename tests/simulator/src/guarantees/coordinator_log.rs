@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use super::loss_excuses;
+use super::tolerances::CHECK_IS_OMITTED_AFTER_LOSS;
+use super::{has_damage, may_lack_committed_records};
 use crate::observer::{Batch, Cause, Exchange, Log, LogChange, World};
 
 /// The state that the records with one key build, such as a group.
@@ -182,6 +183,7 @@ impl<S: State> CoordinatorLog<S> {
 
     /// Returns the latest versions of the server of an exchange. Returns `None` unless that node
     /// has led the partition all the time, because a former leader may act on any earlier state.
+    /// Also returns `None` if its log may be damaged, or may lack committed records.
     pub fn heads(
         &self,
         world: &World<'_>,
@@ -194,7 +196,14 @@ impl<S: State> CoordinatorLog<S> {
             let state = image.partition(S::TOPIC, partition);
             state.is_some_and(|state| state.leader == node)
         });
-        if !is_leader || loss_excuses(world, node) {
+        if !is_leader {
+            return None;
+        }
+
+        let is_copy = |log: &Log| log.partition == partition && log.topic == S::TOPIC;
+        let is_unknown =
+            has_damage(world, node, is_copy) || may_lack_committed_records(world, node);
+        if CHECK_IS_OMITTED_AFTER_LOSS.excuses(is_unknown) {
             return None;
         }
 
@@ -202,7 +211,7 @@ impl<S: State> CoordinatorLog<S> {
         let copies = world
             .logs
             .iter()
-            .filter(|log| log.node == node && log.partition == partition && log.topic == S::TOPIC);
+            .filter(|log| log.node == node && is_copy(log));
         let log = copies.max_by_key(|log| {
             let last = log.batches().next_back();
             (

@@ -19,9 +19,10 @@ pub mod tolerances;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+pub use self::producers::has_broken_sequence;
 pub use self::table::GUARANTEES;
 pub use self::tolerances::TOLERANCES;
-use crate::observer::{Check, World};
+use crate::observer::{Check, Log, Loss, World};
 
 /// Returns the checks of all areas.
 pub fn checks() -> Vec<Box<dyn Check>> {
@@ -44,6 +45,21 @@ fn loss_excuses(world: &World<'_>, node: i32) -> bool {
         tolerances::DAMAGED_REPLICA_IS_NOT_CHECKED.count();
     }
     has_loss
+}
+
+/// Returns whether a loss may have changed a selected log of a node in another way than a
+/// truncation does. A node whose logs are only shorter recovers like one that was killed.
+fn has_damage(world: &World<'_>, node: i32, is_selected: impl Fn(&Log) -> bool) -> bool {
+    let mut logs = world.logs.iter().filter(|log| log.node == node);
+    world.loss(node) == Some(Loss::Files)
+        || logs.any(|log| world.is_damaged(log) && is_selected(log))
+}
+
+/// Returns whether a node has lost data together with so many others that committed records may be
+/// gone, as in a blackout.
+fn may_lack_committed_records(world: &World<'_>, node: i32) -> bool {
+    let victim_count = world.nodes_with_losses().count();
+    world.loss(node).is_some() && victim_count >= world.plan.replication_factor
 }
 
 /// A row of the table of guarantees, or of that of tolerances.

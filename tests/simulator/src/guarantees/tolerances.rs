@@ -3,10 +3,22 @@
 //! Each names its basis: a documented guarantee of Apache Kafka that excludes the case, code of
 //! Apache Kafka 4.3.1 that behaves in the same way, or a decision of Ottla. The checks with the
 //! same names in `compat/comparisons/tolerances` show that behaviour on Apache Kafka. A check of
-//! the simulator counts a tolerance only if it would have reported a finding without it.
+//! the simulator counts a tolerance only if it would have reported a finding without it, unless
+//! the row says that it counts something else.
 
 super::rows! {
     TOLERANCES:
+
+    // The quorum.
+
+    /// A node whose metadata log was damaged or replaced is exempt from the checks that compare it
+    /// with its files, until the loss ends. Raft requires stable storage (section 5.1 of the paper).
+    /// The committed log must still survive each election. Also counts omitted checks.
+    DAMAGED_METADATA_LOG_IS_NOT_CHECKED,
+    /// A broker may be fenced in the second half of its session, counted from the arrival of its
+    /// heartbeat. The controller may have read its clock before that arrival, and the observer
+    /// cannot see when. The half is a choice of the simulator.
+    SESSION_IS_RENEWED_WITH_EARLIER_TIME,
 
     // Replication.
 
@@ -14,16 +26,40 @@ super::rows! {
     /// documentation ("Replication") covers only nodes that stop and recover, and
     /// `docs/developing/repair.md` lets a replica serve its intact records meanwhile.
     DAMAGED_REPLICA_IS_NOT_CHECKED,
-    /// An unclean election that the topic allows loses committed records. The checks apply up to
-    /// that election, and to the log after it. Documentation of `unclean.leader.election.enable`.
+    /// An unclean election that the topic allows loses committed records. The checks of replication
+    /// apply up to that election, and to the log after it. Documentation of
+    /// `unclean.leader.election.enable`.
     LOSS_IN_UNCLEAN_ELECTION,
+    /// The checks of groups and of retention derive the state of a node from its files, which a
+    /// loss may have changed. Until the repair, they omit the comparisons that need this state, and
+    /// assume that such an ISR member has stored each batch. This is a limit of the simulator, and
+    /// has no basis in Apache Kafka. Counts omissions and assumptions.
+    CHECK_IS_OMITTED_AFTER_LOSS,
     /// A power loss of all replicas loses committed records that one of them had not synced.
     /// KIP-966 (motivation) tolerates only `min.insync.replicas` - 1 such shutdowns.
     UNSYNCED_RECORDS_IN_BLACKOUT,
     /// A replica may have compacted a key because of a record that a blackout then loses. This
     /// requires an election without ELR, or an unrepairable range (`docs/developing/repair.md`). It
-    /// follows from the loss that KIP-966 (motivation) describes.
+    /// follows from the loss that KIP-966 (motivation) describes, so not with `flush.messages=1`.
+    /// Such a log can also end in a gap, which `ottla scrub --compare` reports as unchecked.
     COMPACTED_REPLICAS_DIFFER_AFTER_BLACKOUT,
+    /// After a loss during other faults, the operator accepts the loss of a range for which no other
+    /// replica has records with the leader epochs of the damaged one. That includes a replica that
+    /// has lost these epochs (`docs/developing/repair-limits.md`). Counts ranges in each attempt.
+    LOSS_WITHOUT_COPY_IS_ACCEPTED,
+    /// The operator also accepts the loss of a range of a compacted log that another replica has. It
+    /// is no source unless it matches exactly, or is in sync and intact (`repair-limits.md`).
+    COMPACTED_LOSS_IS_ACCEPTED,
+    /// After a power loss, the only replica appends abort markers in the last epoch of its log,
+    /// before it leads again. `docs/developing/repair.md`, "Lost records".
+    RECOVERY_APPENDS_MARKERS,
+    /// A checkpoint that an action has damaged can outlast the repair of its node, which ignores it.
+    /// Kafka's `LogManager.loadLogs` does the same with recovery points and log start offsets.
+    /// Counts each second.
+    MALFORMED_CHECKPOINT_STAYS,
+    /// The segments of a deleted topic stay in a stray directory or in the quarantine
+    /// (`docs/developing/repair.md`). Kafka's `LogManager.loadLog` also only renames a stray replica.
+    STRAY_REPLICAS_STAY,
     /// No log directory of a second broker fails during a loss. A record may have only two copies,
     /// and Kafka keeps it only while one in-sync replica stays alive (design documentation,
     /// "Replication"). Counts omitted faults.
@@ -38,8 +74,9 @@ super::rows! {
     /// No deleted segment of a compacted log returns. It would bring back deleted keys, as in
     /// Apache Kafka (`docs/developing/repair-limits.md`). Counts omitted files.
     COMPACTED_SEGMENTS_STAY_DELETED,
-    /// A cluster with tiered storage has no blackout, in which the metadata of the remote segments
-    /// could be lost like any unsynced records (KIP-966, motivation). Counts omitted blackouts.
+    /// A cluster with tiered storage has a blackout only with `flush.messages=1`. The checks of
+    /// remote segments assume that no committed record is lost, which KIP-966 (motivation) does not
+    /// promise otherwise. Counts omitted blackouts.
     NO_BLACKOUT_WITH_TIERED_STORAGE,
     /// A leader that has not applied a higher `min.insync.replicas` yet commits records that the
     /// ELR lacks. Kafka's `Partition.effectiveMinIsr` also uses the setting of the local log.
@@ -53,8 +90,11 @@ super::rows! {
     /// After a correct OUT_OF_ORDER_SEQUENCE_NUMBER, a producer writes its batches again with a new
     /// epoch or id. The Java client bumps its epoch and retries (`TransactionManager.canRetry`).
     DUPLICATE_AFTER_CORRECT_REFUSAL,
-    /// A leader forgets a producer whose last batch has left the local log, or is older than
-    /// `producer.id.expiration.ms`, and then appends its retries. Documentation of that setting.
+    /// A leader appends the retries of a producer that it has forgotten, possibly in another order.
+    /// The documentation of `producer.id.expiration.ms` covers a last batch that has expired or
+    /// that retention has deleted. The check also accepts one that is only in remote storage,
+    /// although a replica then needs to lose its producer snapshot to forget it
+    /// (`docs/developing/repair-limits.md`).
     DUPLICATE_OF_FORGOTTEN_BATCH,
     /// After a replica has loaded a producer snapshot, its last stable offset does not wait for the
     /// replication of the markers in it (`ProducerStateManager.loadProducerEntry` in Apache Kafka).
@@ -63,14 +103,16 @@ super::rows! {
     /// transaction for a retry, and reports success to a fenced producer. Kafka's
     /// `TransactionCoordinator.endTransactionWithTV1` also responds to a retry from its cache.
     FENCED_PRODUCER_ENDS_EMPTY_TRANSACTION,
-    /// An operator who accepts the loss of records gives up the producer state of their partition,
-    /// and the transactions that depend on them. `docs/developing/repair.md`; Apache Kafka has no
-    /// such operation.
+    /// After an operator has accepted a loss, the producer state of that partition may lack the
+    /// dropped batches, and transactions may get a wrong outcome
+    /// (`docs/developing/repair-limits.md`). The history keeps these batches, so this lasts for the
+    /// rest of the run. A loss in `__transaction_state` concerns all transactional producers,
+    /// and only those. Apache Kafka has no such operation.
     PRODUCER_STATE_AFTER_ACCEPTED_LOSS,
     /// After a power loss, a coordinator without other replicas aborts a transaction if a partition
     /// has an abort marker of its producer with a timestamp after its start. Log recovery writes
-    /// such markers (`docs/developing/repair.md`), but one may also be a repetition. Apache Kafka
-    /// keeps it open.
+    /// such markers, but one may also be a repetition (`docs/developing/repair-limits.md`). Apache
+    /// Kafka keeps the transaction open.
     ONLY_REPLICA_ABORTS_AFTER_POWER_LOSS,
 
     // Classic and consumer groups.
@@ -80,6 +122,10 @@ super::rows! {
     /// `ConsumerGroup.offsetExpirationCondition` always counts from the commit, contrary to the
     /// documentation of `offsets.retention.minutes`.
     CONSUMER_OFFSETS_EXPIRE_FROM_COMMIT,
+    /// The offsets of a deleted topic remain if a group coordinator has moved during the deletion.
+    /// Kafka's `GroupCoordinatorService` also deletes them only in the coordinators that are active
+    /// when their broker applies the deletion.
+    OFFSETS_OUTLIVE_TOPIC_AFTER_FAILOVER,
 
     // Share and streams groups.
 
@@ -103,6 +149,11 @@ super::rows! {
     /// `UnifiedLog.maybeIncrementLogStartOffset` accepts the loss if all in-sync replicas crash
     /// within `log.flush.start.offset.checkpoint.interval.ms`. That checkpoint is checked too.
     LOG_START_IS_CHECKPOINTED_LATER,
+    /// The checks of retention, compaction and fetched records end for a partition with an unclean
+    /// election or a loss on all replicas, even if no record is lost. Their history cannot remove a
+    /// committed record, as both events may (`unclean.leader.election.enable`; KIP-966,
+    /// motivation). Counts partitions.
+    RETENTION_IS_NOT_CHECKED_AFTER_LOSS,
     /// Objects remain of a topic that was deleted during faults. Apache Kafka deletes them in a
     /// single attempt of the running leader (`RemoteLogManager.stopPartitions`). The limits in
     /// `docs/operating/tiered-storage.md` name the case.
@@ -111,8 +162,10 @@ super::rows! {
     /// `RemoteLogManager.copyLogSegment` does not remove such an object either. The limits in
     /// `docs/operating/tiered-storage.md` name the case.
     OBJECTS_OUTLIVE_LATE_UPLOAD,
-    /// An obsolete remote segment stays while another one with the same records is not obsolete.
-    /// Kafka's `RemoteLogManager.cleanupExpiredRemoteLogSegments` stops at the first that it keeps.
+    /// An expired remote segment stays while an overlapping one has not expired. Kafka's
+    /// `RemoteLogManager.cleanupExpiredRemoteLogSegments` also stops at the first that it keeps.
+    /// Only one of them counts for `retention.bytes`. The limits in
+    /// `docs/operating/tiered-storage.md` name both cases.
     OVERLAPPED_SEGMENT_STAYS,
 
     // Availability.
@@ -140,6 +193,7 @@ super::rows! {
     OPERATOR_REMOVES_SECOND_COPY,
     /// After a restart of the node, a sync writes the pages of an earlier, failed sync. Linux does
     /// not, so they would be damage of that replica, which the losses cover for replicated logs.
-    /// Kafka's `LogSegment.recover` also trusts what it reads from the page cache.
+    /// Kafka's `LogSegment.recover` also trusts what it reads from the page cache. The limits in
+    /// `docs/operating/disk-failures.md` name the case.
     RESTART_REPEATS_FAILED_SYNC,
 }

@@ -21,6 +21,7 @@ use super::producers::pipeline;
 use super::{create, decode, encode, new_topic, run_sessions};
 use crate::checks::replicas::{Content, read_topic};
 use crate::cluster::{Cluster, any, client_config, connect, one_in};
+use crate::guarantees::has_broken_sequence;
 use crate::guarantees::tolerances::DUPLICATE_OF_FORGOTTEN_BATCH;
 use crate::observer;
 use crate::report::{self, fail};
@@ -227,7 +228,10 @@ impl Stream {
 
             self.check_start_and_timestamps(&replica, &place).await?;
             check_sent(&replica, &place)?;
-            check_acknowledged(&replica, &acknowledged, self.forgets_producers, &place)?;
+
+            let may_be_reordered = self.forgets_producers
+                && observer::inspect(|world| has_broken_sequence(world, &self.name, partition));
+            check_acknowledged(&replica, &acknowledged, may_be_reordered, &place)?;
 
             for (offset, (_, value)) in &replica.records {
                 all.insert((partition, *offset), decode(value.as_ref()));
@@ -276,7 +280,7 @@ fn check_sent(replica: &Content, place: &str) -> Result<()> {
 fn check_acknowledged(
     replica: &Content,
     acknowledged: &BTreeMap<Position, u64>,
-    forgets_producers: bool,
+    may_be_reordered: bool,
     place: &str,
 ) -> Result<()> {
     let partition = replica.partition.partition;
@@ -294,11 +298,10 @@ fn check_acknowledged(
         );
 
         let is_in_order = previous.is_none_or(|previous| previous < value);
-        if !is_in_order && forgets_producers {
-            DUPLICATE_OF_FORGOTTEN_BATCH.count();
-        } else {
-            ensure!(is_in_order, "{place} has another order at offset {offset}");
-        }
+        ensure!(
+            is_in_order || DUPLICATE_OF_FORGOTTEN_BATCH.excuses(may_be_reordered),
+            "{place} has another order at offset {offset}"
+        );
         previous = Some(value);
     }
     Ok(())

@@ -17,7 +17,7 @@ use ottla_metadata::image::Partition;
 use ottla_storage::batch::BatchHeader;
 use ottla_storage::batch::control::EndTxn;
 
-use crate::kernel::ProcessId;
+use crate::kernel::{ProcessId, VolumeId};
 use crate::observer::{Batch, Cause, Exchange, Log, LogChange, World};
 
 /// Numbers the entries of all partitions in the order of their appends.
@@ -87,6 +87,8 @@ pub struct History {
     rebuilt_at: BTreeMap<(i32, TopicIdPartition), Duration>,
     /// The last time at which a node had a loss, during which it may rebuild any replica.
     damaged_at: BTreeMap<i32, Duration>,
+    /// The last time at which a node has lost the page cache of a volume, as in a power loss.
+    remounted_at: BTreeMap<i32, Duration>,
 }
 
 impl Index<EntryId> for History {
@@ -141,6 +143,16 @@ impl History {
     pub fn record_losses(&mut self, world: &World<'_>) {
         let losses = world.nodes_with_losses().map(|node| (node, world.now));
         self.damaged_at.extend(losses);
+    }
+
+    pub fn record_remount(&mut self, world: &World<'_>, volume: VolumeId) {
+        let logs = world.logs.iter().filter(|log| log.id.0 == volume);
+        self.remounted_at
+            .extend(logs.map(|log| (log.node, world.now)));
+    }
+
+    pub fn has_lost_power_since(&self, node: i32, time: Duration) -> bool {
+        self.remounted_at.get(&node) >= Some(&time)
     }
 
     pub fn has_had_loss(&self) -> bool {

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use bytes::Bytes;
-use kafka_protocol::messages::ApiKey;
+use kafka_protocol::messages::{ApiKey, DescribeProducersRequest, ListOffsetsRequest};
 use ottla_base::ids::{TRANSACTION_STATE_TOPIC, TopicIdPartition};
 use ottla_wire::repair::{self, Action};
 use ottla_wire::{RequestBody, TopicKey, WireError};
@@ -27,11 +27,16 @@ use ottla_wire::{RequestBody, TopicKey, WireError};
 use self::coordinators::Coordinators;
 use self::history::History;
 use self::sequences::Sequences;
+pub use self::sequences::has_broken_sequence;
 use self::stability::Stability;
 use self::transactions::Transactions;
-use super::loss_excuses;
-use super::tolerances::PRODUCER_STATE_AFTER_ACCEPTED_LOSS;
-use crate::observer::{Check, Exchange, LogChange, Request, World};
+use super::tolerances::{
+    DAMAGED_REPLICA_IS_NOT_CHECKED, PRODUCER_STATE_AFTER_ACCEPTED_LOSS,
+    UNSYNCED_RECORDS_IN_BLACKOUT,
+};
+use super::{has_damage, may_lack_committed_records};
+use crate::kernel::{Changes, VolumeId};
+use crate::observer::{Check, Exchange, Log, LogChange, Request, World};
 
 pub fn checks() -> Vec<Box<dyn Check>> {
     vec![Box::new(Producers::default())]
@@ -44,32 +49,23 @@ struct Producers {
     stability: Stability,
     transactions: Transactions,
     coordinators: Coordinators,
-    /// The partitions in which an operator has dropped records, which the history still contains.
+    /// The partitions in which an operator may have dropped records, which the history still
+    /// contains. The request counts from its arrival, because it takes effect before its response.
     lossy: BTreeSet<TopicIdPartition>,
 }
 
 impl Producers {
-    /// Returns the result of a check of one node, unless its logs may differ from the history.
-    /// `concerns` selects the partitions of the check. Each check also depends on the coordinators.
-    fn judge(
-        &self,
-        world: &World<'_>,
-        node: i32,
-        result: Result<()>,
-        concerns: impl Fn(TopicIdPartition) -> bool,
-    ) -> Result<()> {
-        if result.is_ok() || loss_excuses(world, node) {
-            return Ok(());
-        }
+    /// Returns the result of a check of one node, unless the logs on which the check depends may
+    /// differ from the history.
+    fn judge(&self, world: &World<'_>, node: i32, result: Result<()>, scope: &Scope) -> Result<()> {
+        let is_relevant = |log: &Log| log.partition_id().is_none_or(|id| scope.has(world, id));
+        let is_lossy = || self.lossy.iter().any(|id| scope.has(world, *id));
 
-        let is_relevant = |id: &TopicIdPartition| {
-            concerns(*id) || world.metadata.topic_name(id.topic_id) == Some(TRANSACTION_STATE_TOPIC)
-        };
-        if self.lossy.iter().any(is_relevant) {
-            PRODUCER_STATE_AFTER_ACCEPTED_LOSS.count();
-            return Ok(());
-        }
-        result
+        let passes = result.is_ok()
+            || DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(has_damage(world, node, is_relevant))
+            || UNSYNCED_RECORDS_IN_BLACKOUT.excuses(may_lack_committed_records(world, node))
+            || PRODUCER_STATE_AFTER_ACCEPTED_LOSS.excuses(is_lossy());
+        if passes { Ok(()) } else { result }
     }
 
     fn check_response(&mut self, world: &World<'_>, exchange: &Exchange) -> Result<()> {
@@ -93,7 +89,11 @@ impl Check for Producers {
                 let result = self
                     .transactions
                     .check_marker_request(world, &self.history, request);
-                self.judge(world, node, result, |_| false)
+                let scope = Scope {
+                    partitions: Vec::new(),
+                    has_coordinators: true,
+                };
+                self.judge(world, node, result, &scope)
             }
             _ => Ok(()),
         }
@@ -117,15 +117,12 @@ impl Check for Producers {
     fn response_sent(&mut self, world: &World<'_>, exchange: &Exchange) -> Result<()> {
         self.sequences.record_clock(world, exchange.server);
         let result = self.check_response(world, exchange);
+        if result.is_ok() {
+            return Ok(());
+        }
 
-        // The observer resolves only the partitions of Produce and Fetch.
-        let request = &exchange.request;
-        self.judge(world, request.receiver, result, |id| {
-            request.is(ApiKey::ListOffsets)
-                || request.is(ApiKey::DescribeProducers)
-                || exchange.produced.iter().any(|it| it.id == Some(id))
-                || exchange.fetched.iter().any(|it| it.id == id)
-        })
+        let scope = Scope::of(world, exchange)?;
+        self.judge(world, exchange.request.receiver, result, &scope)
     }
 
     fn log_changed(&mut self, world: &World<'_>, change: &LogChange) -> Result<()> {
@@ -152,8 +149,21 @@ impl Check for Producers {
                 entry,
                 batch,
             );
-            let result = sequences.and(transactions);
-            self.judge(world, log.node, result, |id| id == partition)?;
+
+            let scope = |has_coordinators| Scope {
+                partitions: vec![partition],
+                has_coordinators,
+            };
+            let is_transactional = entry.header.is_transactional();
+            self.judge(world, log.node, sequences, &scope(is_transactional))?;
+            self.judge(world, log.node, transactions, &scope(true))?;
+        }
+        Ok(())
+    }
+
+    fn volume_changed(&mut self, world: &World<'_>, id: VolumeId, changes: &Changes) -> Result<()> {
+        if changes.is_remounted {
+            self.history.record_remount(world, id);
         }
         Ok(())
     }
@@ -165,6 +175,59 @@ impl Check for Producers {
             self.sequences.record_clock(world, process);
         }
         Ok(())
+    }
+}
+
+/// The partitions on whose logs a check depends.
+struct Scope {
+    partitions: Vec<TopicIdPartition>,
+    /// Whether it also depends on `__transaction_state`.
+    has_coordinators: bool,
+}
+
+impl Scope {
+    /// Returns the scope of the checks of a response.
+    fn of(world: &World<'_>, exchange: &Exchange) -> Result<Self> {
+        let mut partitions = Vec::new();
+        let mut has_coordinators = false;
+
+        match ApiKey::try_from(exchange.request.header.api_key) {
+            Ok(ApiKey::Produce) => {
+                for sent in &exchange.produced {
+                    partitions.extend(sent.id);
+                    has_coordinators |= sent.batch.header.is_transactional();
+                }
+            }
+            Ok(ApiKey::Fetch) => partitions.extend(exchange.fetched.iter().map(|it| it.id)),
+            Ok(ApiKey::ListOffsets) => {
+                for topic in exchange.request.decode::<ListOffsetsRequest>()?.topics {
+                    for lookup in &topic.partitions {
+                        let index = lookup.partition_index;
+                        partitions.extend(partition_by_name(world, &topic.name, index));
+                    }
+                }
+            }
+            Ok(ApiKey::DescribeProducers) => {
+                let request: DescribeProducersRequest = exchange.request.decode()?;
+                for topic in request.topics {
+                    for &index in &topic.partition_indexes {
+                        partitions.extend(partition_by_name(world, &topic.name, index));
+                    }
+                }
+            }
+            _ => has_coordinators = true,
+        }
+
+        Ok(Self {
+            partitions,
+            has_coordinators,
+        })
+    }
+
+    fn has(&self, world: &World<'_>, id: TopicIdPartition) -> bool {
+        let topic = world.metadata.topic_name(id.topic_id);
+        self.partitions.contains(&id)
+            || (self.has_coordinators && topic == Some(TRANSACTION_STATE_TOPIC))
     }
 }
 

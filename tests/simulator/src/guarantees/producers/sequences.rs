@@ -5,6 +5,7 @@
 //! sequence number (KIP-360).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::Result;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
@@ -32,6 +33,19 @@ const ACKS_ALL: i16 = -1;
 
 /// A producer id, its epoch, and the first and the last sequence number of a batch.
 type BatchKey = (i64, i16, i32, i32);
+
+/// The topics and partitions for [`has_broken_sequence`]. It is static because the load reads it.
+/// Only a thread inside the kernel takes the lock, so it never waits.
+static BROKEN_SEQUENCES: Mutex<BTreeSet<(String, i32)>> = Mutex::new(BTreeSet::new());
+
+/// Returns whether a leader that may have forgotten a producer has appended a batch that does not
+/// continue its sequence. The `World` proves that the caller runs inside the kernel.
+pub fn has_broken_sequence(_: &World<'_>, topic: &str, partition: i32) -> bool {
+    let broken = BROKEN_SEQUENCES
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner);
+    broken.contains(&(topic.to_owned(), partition))
+}
 
 #[derive(Default)]
 pub struct Sequences {
@@ -112,14 +126,29 @@ impl Sequences {
             if self.remembers(log, previous) {
                 self.check_successor(history, log, previous, entry)?;
             } else {
-                let producer = (entry.partition, header.producer_id);
-                self.fresh_starts.insert(producer, entry.id);
+                self.record_fresh_start(log, previous, entry);
             }
         }
         if header.is_transactional() {
             return Ok(());
         }
         self.check_duplicates(history, log, entry, batch)
+    }
+
+    /// Records a batch whose leader may have forgotten the `previous` one of its producer.
+    fn record_fresh_start(&mut self, log: &Log, previous: &Entry, entry: &Entry) {
+        let header = &entry.header;
+        let producer = (entry.partition, header.producer_id);
+        self.fresh_starts.insert(producer, entry.id);
+
+        let is_successor = header.producer_epoch == previous.header.producer_epoch
+            && header.base_sequence == after(previous.header.last_sequence());
+        if !is_successor {
+            let mut broken = BROKEN_SEQUENCES
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
+            broken.insert((log.topic.clone(), log.partition));
+        }
     }
 
     /// Returns whether each request with a batch waits behind another one on its connection.

@@ -240,7 +240,7 @@ impl Transactions {
         }
     }
 
-    /// Returns whether a coordinator without other replicas, which has restarted since `record`,
+    /// Returns whether a coordinator without other replicas, which has lost power since `record`,
     /// may take an abort marker in a partition for the work of log recovery.
     fn may_reconcile(&self, change: &Change<'_>, record: &Entry, ongoing: &Transaction) -> bool {
         let Change {
@@ -257,12 +257,9 @@ impl Transactions {
                 && entry.header.max_timestamp > ongoing.value.transaction_start_timestamp_ms
         });
 
-        // Before the blackout, an only replica loses power only if it syncs each write.
-        let may_lose_power = world.plan.replication_factor == 1 && world.plan.is_durable;
-        let process = world.process(log.node);
         has_later_abort
-            && may_lose_power
-            && process.is_some_and(|it| history.may_be_in_snapshot(log.node, it, record))
+            && world.plan.replication_factor == 1
+            && history.has_lost_power_since(log.node, record.appended_at)
     }
 
     /// Checks that each partition has a marker for the transaction that `prepare` has decided.

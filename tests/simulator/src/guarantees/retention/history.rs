@@ -16,7 +16,9 @@ use ottla_storage::batch::{BatchHeader, Record};
 use tracing::debug;
 
 use super::limits::{Clocks, Limits};
-use crate::guarantees::tolerances::SNAPSHOT_OMITS_ENDED_TRANSACTIONS;
+use crate::guarantees::tolerances::{
+    CHECK_IS_OMITTED_AFTER_LOSS, SNAPSHOT_OMITS_ENDED_TRANSACTIONS,
+};
 use crate::observer::{Batch, Log, World};
 
 /// Compaction can enlarge a record, because its timestamp becomes a difference from the delete
@@ -289,7 +291,8 @@ impl History {
 
         while !condition(self) {
             let offset = self.end();
-            if offset >= log.end_offset() && world.loss(log.node).is_none() {
+            let has_loss = world.loss(log.node).is_some();
+            if offset >= log.end_offset() && !CHECK_IS_OMITTED_AFTER_LOSS.excuses(has_loss) {
                 return Ok(Outcome::Exhausted);
             }
             let Some((batch, appended_ms)) = self.next_batch(witness).cloned() else {
@@ -430,8 +433,10 @@ pub fn is_replicated(world: &World<'_>, id: TopicIdPartition, header: &BatchHead
         log.end_offset() >= header.next_offset()
             && held.is_none_or(|held| held.header.leader_epoch == header.leader_epoch)
     };
-    let confirms =
-        |node: &i32| world.loss(*node).is_some() || world.logs.on_node(*node, id).any(has_batch);
+    let confirms = |node: &i32| {
+        world.logs.on_node(*node, id).any(has_batch)
+            || CHECK_IS_OMITTED_AFTER_LOSS.excuses(world.loss(*node).is_some())
+    };
 
     let partition = world.metadata.partition(id);
     partition.is_none_or(|partition| partition.isr.iter().all(confirms))

@@ -17,7 +17,7 @@ use super::history::{Entry, History, Outcome, Witness};
 use super::limits::Clocks;
 use super::{is_excused_by_loss, unless_damaged};
 use crate::guarantees::require;
-use crate::guarantees::tolerances::LOG_START_IS_CHECKPOINTED_LATER;
+use crate::guarantees::tolerances::{CHECK_IS_OMITTED_AFTER_LOSS, LOG_START_IS_CHECKPOINTED_LATER};
 use crate::kernel::{Changes, ProcessId, VolumeId};
 use crate::observer::{Exchange, Log, Loss, Request, World};
 
@@ -294,7 +294,7 @@ impl LogStarts {
     /// Records the log start offsets that the nodes which are down will find on their disks.
     pub fn record_stored(&mut self, world: &World<'_>) {
         for (&(partition, node), shown) in &mut self.shown {
-            if world.loss(node) == Some(Loss::Files) {
+            if CHECK_IS_OMITTED_AFTER_LOSS.excuses(world.loss(node) == Some(Loss::Files)) {
                 shown.stored = 0;
             } else if world.process(node).is_none() {
                 let witness = Witness::on_node(world, node, partition);
@@ -342,7 +342,7 @@ impl LogStarts {
             let process = &world.kernel.processes[shown.process];
             let is_due = world.now > shown.since.max(self.disturbed_at) + delay_max
                 && !process.has_ended
-                && !process.has_offline_dir
+                && process.offline_dirs.is_empty()
                 && histories.get(&partition).is_some_and(|it| it.is_binding);
             if is_due && let Some(witness) = Witness::on_node(world, node, partition) {
                 check_checkpoint(witness, shown)?;
@@ -408,10 +408,12 @@ fn has_expired(history: &History, entry: &Entry, clocks: &Clocks) -> bool {
 }
 
 /// Returns whether the node that responds has led a partition since it has received the request.
+/// Returns `false` for a node with a loss.
 pub fn leads_throughout(world: &World<'_>, id: TopicIdPartition, exchange: &Exchange) -> bool {
     let node = exchange.request.receiver;
     let leads = |state: &Partition| state.leader == node;
-    world.loss(node).is_none() && holds_throughout(world, id, exchange, leads)
+    holds_throughout(world, id, exchange, leads)
+        && !CHECK_IS_OMITTED_AFTER_LOSS.excuses(world.loss(node).is_some())
 }
 
 /// Returns whether a partition has met a condition since a node has received a request.

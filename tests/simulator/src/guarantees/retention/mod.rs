@@ -35,7 +35,7 @@ use self::log_start::LogStarts;
 use self::remote::{RemoteSegments, STORE_VOLUME};
 use super::require;
 use super::table::LOCAL_DELETION_NEEDS_REMOTE_COPY;
-use super::tolerances::DAMAGED_REPLICA_IS_NOT_CHECKED;
+use super::tolerances::{DAMAGED_REPLICA_IS_NOT_CHECKED, RETENTION_IS_NOT_CHECKED_AFTER_LOSS};
 use crate::kernel::{Changes, VolumeId};
 use crate::observer::{
     Batch, Cause, Check, Commit, Exchange, Log, LogChange, LogId, Request, World, elects_outsider,
@@ -130,6 +130,7 @@ impl Check for Retention {
                 let state = world.metadata.partition(history.id);
                 let has_loss = |node: &i32| world.loss(*node).is_some();
                 if state.is_some_and(|state| state.replicas.iter().all(has_loss)) {
+                    RETENTION_IS_NOT_CHECKED_AFTER_LOSS.excuses(history.is_binding);
                     history.end_binding("a loss on all replicas");
                 }
             }
@@ -197,6 +198,7 @@ impl Retention {
 
             let unclean = settings.get("unclean.leader.election.enable");
             if unclean.is_some_and(|value| value == "true") && elects_outsider(old, state) {
+                RETENTION_IS_NOT_CHECKED_AFTER_LOSS.excuses(history.is_binding);
                 history.end_binding("an unclean election");
             }
         }

@@ -12,11 +12,12 @@ use ottla_base::ErrorCode;
 use ottla_storage::batch::control::EndTxn;
 use ottla_wire::TopicKey;
 
-use super::Retention;
 use super::history::{History, Witness};
 use super::limits::Clocks;
 use super::log_start::leads_throughout;
+use super::{Retention, is_excused_by_loss};
 use crate::guarantees::require;
+use crate::load::LEDGER_TOPIC;
 use crate::observer::{Batch, Exchange, FetchedPartition, World};
 
 /// The replica id in the requests of consumers. Repairs and tools have lower ones.
@@ -53,7 +54,8 @@ impl Retention {
 
                 let committed = history.entry_at(offset).filter(|_| is_committed);
                 let is_right = |stored: &Batch| {
-                    stored.header.base_offset == offset && has_same_records(&sent.batch, stored)
+                    stored.header.base_offset == offset
+                        && has_same_records(&history.topic, &sent.batch, stored)
                 };
                 is_stored |= match committed {
                     Some(entry) => is_right(&entry.batch),
@@ -202,7 +204,7 @@ impl Retention {
 
 /// Returns whether a stored batch has the records that a producer has sent. The broker may change
 /// the compression and the timestamps.
-fn has_same_records(sent: &Batch, stored: &Batch) -> bool {
+fn has_same_records(topic: &str, sent: &Batch, stored: &Batch) -> bool {
     let sequences = |batch: &Batch| {
         let header = &batch.header;
         let producer = (header.producer_id, header.producer_epoch);
@@ -212,8 +214,9 @@ fn has_same_records(sent: &Batch, stored: &Batch) -> bool {
         return false;
     }
 
-    // The broker recognizes a retry by its sequence numbers, and ignores its content.
-    if sent.header.has_producer_id() {
+    // The broker recognizes a retry by its sequence numbers, and ignores its content. Only the
+    // producers of the ledger send different records with the same numbers.
+    if sent.header.has_producer_id() && topic == LEDGER_TOPIC {
         return true;
     }
 
@@ -236,7 +239,7 @@ fn check_follower_position(
     let offset = fetched.requested.fetch_offset;
     require!(
         NEW_TOPICS_START_EMPTY,
-        offset <= history.appended_end || world.loss(node).is_some(),
+        offset <= history.appended_end || is_excused_by_loss(world, node),
         "node {node} fetches {history} at offset {offset}, but no replica has passed offset {}",
         history.appended_end
     );

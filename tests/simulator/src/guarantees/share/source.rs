@@ -5,7 +5,8 @@ use kafka_protocol::messages::share_fetch_response::PartitionData;
 use ottla_base::TopicIdPartition;
 use ottla_storage::batch::control::EndTxn;
 
-use crate::guarantees::{loss_excuses, require};
+use crate::guarantees::tolerances::DAMAGED_REPLICA_IS_NOT_CHECKED;
+use crate::guarantees::{has_damage, loss_excuses, require};
 use crate::load::share::reads_committed;
 use crate::observer::{Batch, Log, World, parse_batches};
 
@@ -45,11 +46,12 @@ pub fn check_acquired(
         if reads_committed(world.plan) {
             let outcomes = world.logs.on_node(node, id);
             let outcomes: Vec<_> = outcomes.filter_map(|log| outcome(log, offset)).collect();
+            let is_damaged = || has_damage(world, node, |log| log.partition_id() == Some(id));
             require!(
                 SHARE_DELIVERS_COMMITTED_RECORDS,
                 outcomes.is_empty()
                     || outcomes.contains(&Outcome::Visible)
-                    || loss_excuses(world, node),
+                    || DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(is_damaged()),
                 "offset {offset} is acquired with read_committed, but is {outcomes:?}"
             );
         }

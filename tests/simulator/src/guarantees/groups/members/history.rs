@@ -13,7 +13,8 @@ use ottla_base::ids::{CONSUMER_OFFSETS_TOPIC, TopicIdPartition};
 use ottla_base::key_hash::java_hash_code;
 
 use super::state::{Offset, OffsetKey, State};
-use crate::guarantees::{loss_excuses, require};
+use crate::guarantees::tolerances::CHECK_IS_OMITTED_AFTER_LOSS;
+use crate::guarantees::{has_damage, may_lack_committed_records, require};
 use crate::load::members::GROUP;
 use crate::observer::{Batch, Log, World};
 
@@ -55,7 +56,7 @@ pub struct History {
     pub leader_since: Duration,
     pub leader_epoch: i32,
 
-    /// Whether the history lags, because the files of the leader may contain anything.
+    /// Whether the history lags, because the log of the leader is damaged or has lost records.
     pub is_suspended: bool,
     /// The versions before this offset come from a compacted log, so they may never have existed.
     pub exact_from: i64,
@@ -128,13 +129,20 @@ impl History {
         let Some(leader) = self.leader else {
             return Ok(unchanged);
         };
-        if loss_excuses(world, leader) {
+        let last_epoch = |log: &Log| log.batches().next_back().map(|it| it.header.leader_epoch);
+        let copies = world.logs.on_node(leader, id);
+        let log = copies.max_by_key(|log| (last_epoch(log), log.end_offset()));
+
+        // A leader that has lost the end of its log stays the leader until the controller notices.
+        let is_continuous = !self.is_suspended && log.is_some_and(|log| self.latest().is_in(log));
+        let is_unknown = (world.loss(leader).is_some() && !is_continuous)
+            || has_damage(world, leader, |log| log.partition_id() == Some(id))
+            || may_lack_committed_records(world, leader);
+        if is_unknown {
             self.is_suspended = true;
             return Ok(unchanged);
         }
-        let last_epoch = |log: &Log| log.batches().next_back().map(|it| it.header.leader_epoch);
-        let copies = world.logs.on_node(leader, id);
-        let Some(log) = copies.max_by_key(|log| (last_epoch(log), log.end_offset())) else {
+        let Some(log) = log else {
             return Ok(unchanged);
         };
 
@@ -208,7 +216,8 @@ impl History {
     fn advance_replicated_end(&mut self, world: &World<'_>, id: TopicIdPartition, isr: &[i32]) {
         let is_on_node = |version: &Version, node: i32| {
             let mut copies = world.logs.on_node(node, id);
-            copies.any(|log| version.is_in(log)) || loss_excuses(world, node)
+            copies.any(|log| version.is_in(log))
+                || CHECK_IS_OMITTED_AFTER_LOSS.excuses(world.loss(node).is_some())
         };
 
         let candidates = self.since(self.replicated_end).iter().skip(1);

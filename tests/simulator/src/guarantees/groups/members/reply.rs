@@ -11,7 +11,8 @@ use super::calls::Call;
 use super::history::{History, Version};
 use super::state::{Group, Kind, Member, State};
 use super::traffic::{Traffic, may_change_member};
-use crate::guarantees::{Row, loss_excuses, require};
+use crate::guarantees::tolerances::CHECK_IS_OMITTED_AFTER_LOSS;
+use crate::guarantees::{Row, require};
 use crate::load::members::{Timeouts, is_verdict};
 use crate::observer::{Exchange, World};
 
@@ -36,8 +37,11 @@ impl<'a> Reply<'a> {
         receipt: &'a Receipt,
     ) -> Self {
         let node = exchange.request.receiver;
-        let is_observed = !loss_excuses(world, node)
-            && !history.is_suspended
+
+        // The history examines the loss of the leader only.
+        let has_unexamined_loss = world.loss(node).is_some() && history.leader != Some(node);
+        let is_observed = !CHECK_IS_OMITTED_AFTER_LOSS
+            .excuses(history.is_suspended || has_unexamined_loss)
             && exchange.received_at > history.rebuilt_at;
 
         Self {
