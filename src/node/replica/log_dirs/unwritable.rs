@@ -11,7 +11,8 @@
 //!
 //! - A broker that has run out of file descriptors assigns all its replicas to it (decision 25).
 //! - A replica that lacks a segment is assigned to it while it restores the segment from another
-//!   replica. Unlike an unwritable replica, it continues to fetch (`docs/developing/repair.md`).
+//!   replica, and so is a leader that can replace its compacted log only as a follower. Unlike an
+//!   unwritable replica, it continues to fetch (`docs/developing/repair.md`).
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use ottla_base::ids::DIRECTORY_LOST;
-use ottla_metadata::records::FeatureLevelRecord;
+use ottla_metadata::records::{FeatureLevelRecord, PartitionChangeRecord};
 use ottla_storage::batch::{BatchBuilder, BatchOptions, records};
+use ottla_storage::cleaner::{Cleanable, CleanerMemory};
 use ottla_storage::disk::{Disk, DiskOp, Faults};
 use ottla_storage::names::FileKind;
 use ottla_storage::{Log, LogConfig, ReadBound, ReadOptions};
@@ -146,6 +147,21 @@ impl Pair {
         requests
     }
 
+    /// Runs a round on broker 0 while it is outside the ISR, and broker 1 leads.
+    fn repair_as_follower(&self) {
+        let mut state = image::Partition::from(&partition(&[0, 1], &[1]));
+        state.leader = 1;
+        self.nodes[0]
+            .partition(0)
+            .repair_round(&state, &mut |_, offset| self.response_of_source(offset));
+    }
+
+    /// Returns whether broker 0 asks the controller to remove it from the ISR.
+    fn reports_lost_directory(&self) -> bool {
+        let assignments = self.nodes[0].manager.pending_assignments();
+        assignments.iter().any(|(_, dir)| *dir == DIRECTORY_LOST)
+    }
+
     /// Returns the response of broker 1 to a fetch from `offset` on.
     fn response_of_source(&self, offset: i64) -> Response {
         let log = self.log(1);
@@ -153,6 +169,9 @@ impl Pair {
             Ok((records, _)) => Response::Records {
                 records,
                 high_watermark: log.high_watermark(),
+            },
+            Err(_) if offset < log.log_start_offset() => Response::Deleted {
+                log_start: log.log_start_offset(),
             },
             Err(error) => Response::Missing {
                 next_offset: error.next_readable_offset(),
@@ -398,17 +417,149 @@ fn a_slow_copy_is_discarded_if_its_source_was_compacted_meanwhile() {
 }
 
 #[test]
+fn a_copy_is_discarded_if_the_local_cleaner_has_passed_its_end() {
+    let pair = Pair::new("compact");
+    (0..2).for_each(|node| pair.append(node, 0..7));
+    let log = pair.log(0);
+    log.request_rewrite(1..2);
+
+    let memory = CleanerMemory {
+        dedupe_buffer_bytes: 1 << 14,
+        load_factor: 0.9,
+        io_buffer_bytes: 1 << 13,
+    };
+    let now_ms = 2_000_000;
+    pair.repair_with(|response| {
+        if log.cleaned_to().is_none() {
+            pair.append(0, 7..16);
+            let cleanable = Cleanable::of(&log, now_ms).unwrap();
+            log.clean(&cleanable, &memory, &|_| true, now_ms).unwrap();
+            assert!(log.cleaned_to() > Some(7));
+        }
+        response
+    });
+
+    assert_eq!(pair.nodes[0].manager.repair_counts().segments(), 0);
+}
+
+#[test]
+fn a_replica_outside_the_isr_copies_a_compacted_log_only_from_the_leader() {
+    let pair = compacted_differently();
+    let mut state = image::Partition::from(&partition(&[0, 1, 2], &[1, 2]));
+    let mut fetch = |broker_id, offset| match broker_id {
+        1 => pair.response_of_source(offset),
+        _ => Response::Unavailable,
+    };
+
+    for (leader, offsets) in [(2, vec![0]), (1, vec![0, 2, 3, 4, 5, 6, 7, 8])] {
+        state.leader = leader;
+        pair.nodes[0].partition(0).repair_round(&state, &mut fetch);
+        assert_eq!(pair.offsets(), offsets);
+    }
+}
+
+#[test]
+fn a_leader_that_retains_tombstones_hands_over_before_it_copies_a_log() {
+    // The retention starts during each request of the round in turn.
+    for first_request in 0..compacted_differently().repair() {
+        let mut pair = compacted_differently();
+        let mut requests = 0;
+        pair.repair_with(|response| {
+            if requests == first_request {
+                pair.log(0).retain_tombstones_until(i64::MAX);
+            }
+            requests += 1;
+            response
+        });
+        assert_eq!((pair.offsets(), pair.lost()), (vec![0], vec![]));
+        assert!(pair.reports_lost_directory());
+
+        pair.nodes[0].change(PartitionChangeRecord {
+            leader: 1,
+            isr: Some(vec![1]),
+            ..PartitionChangeRecord::default()
+        });
+        assert!(pair.is_incomplete(&[1]));
+
+        pair.repair_as_follower();
+        assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8]);
+        assert!(!pair.is_incomplete(&[1]));
+    }
+}
+
+#[test]
+fn a_former_leader_may_join_the_isr_if_its_copy_cannot_proceed() {
+    let pair = compacted_differently();
+    pair.log(0).retain_tombstones_until(i64::MAX);
+    pair.repair();
+    assert!(pair.is_incomplete(&[1]));
+
+    pair.repair_with(|_| Response::Unavailable);
+    assert!(!pair.is_incomplete(&[1]));
+}
+
+#[test]
+fn a_leader_hands_over_to_a_source_that_starts_later_only_if_that_is_intact() {
+    for is_intact in [true, false] {
+        let mut pair = compacted_differently();
+        pair.nodes[0].set_config("t", "cleanup.policy", "compact,delete");
+        if !is_intact {
+            let size = keyed(0, [0]).len();
+            pair.damage(1, 3 * size..4 * size);
+        }
+        pair.log(1).delete_records_before(1).unwrap();
+
+        pair.repair();
+        pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
+        pair.repair();
+        assert_eq!(pair.offsets(), [0]);
+        assert_eq!(pair.reports_lost_directory(), is_intact);
+        assert_eq!(pair.lost().is_empty(), is_intact);
+
+        if is_intact {
+            // A follower adopts the log start offset of its leader.
+            pair.log(0).delete_records_before(1).unwrap();
+            pair.repair_as_follower();
+            assert_eq!(pair.offsets(), Vec::from_iter(2..9));
+        }
+    }
+}
+
+#[test]
+fn a_request_at_the_log_end_of_a_follower_waits_for_an_intact_source() {
+    let pair = Pair::new("compact");
+    (0..2).for_each(|node| pair.append(node, 0..7));
+    let size = keyed(0, [0]).len();
+    pair.damage(1, size..2 * size);
+    pair.log(0).request_rewrite(2..7);
+
+    pair.repair_as_follower();
+    let follower = pair.nodes[0].partition(0);
+    assert_eq!(pair.nodes[0].manager.repair_counts().segments(), 0);
+    assert!(follower.needs_repair() && follower.repair.last_round.lock().needs_slow_retry());
+}
+
+#[test]
+fn a_lost_segment_is_reported_if_the_source_has_an_offset_gap_there() {
+    let pair = Pair::new("delete");
+    pair.append(0, 0..15);
+    pair.append(1, (0..5).chain(10..15));
+    pair.remove_segment(0, 5);
+    pair.log(0).apply_retention(0).unwrap();
+
+    pair.repair();
+    pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
+    pair.repair();
+    assert_eq!(pair.offsets(), Vec::from_iter(0..5));
+    assert_eq!(pair.lost(), [(5, 10)]);
+}
+
+#[test]
 fn a_replica_without_a_segment_leaves_the_isr_until_it_is_repaired() {
     for (policy, base) in [("delete", 0), ("delete", 10), ("compact", 5)] {
         let pair = Pair::new(policy);
         (0..2).for_each(|node| pair.append(node, 0..15));
-        let is_out = || {
-            pair.nodes[0]
-                .manager
-                .pending_assignments()
-                .iter()
-                .any(|(_, dir)| *dir == DIRECTORY_LOST)
-        };
+        let is_out = || pair.reports_lost_directory();
 
         pair.remove_segment(0, base);
         assert_eq!((pair.offsets(), is_out()), ((0..base).collect(), false));
