@@ -541,11 +541,15 @@ fn a_request_at_the_log_end_of_a_follower_waits_for_an_intact_source() {
 
 #[test]
 fn a_lost_segment_is_reported_if_the_source_has_an_offset_gap_there() {
-    let pair = Pair::new("delete");
+    let mut pair = Pair::new("delete");
     pair.append(0, 0..15);
     pair.append(1, (0..5).chain(10..15));
-    pair.remove_segment(0, 5);
-    pair.log(0).apply_retention(0).unwrap();
+
+    // After the restart, the indexes prove the loss, but its size is unknown.
+    pair.log(0).flush().unwrap();
+    pair.log(0).release();
+    fs::remove_file(pair.file(0, FileKind::Log, 5)).unwrap();
+    pair.restart(0, 50 << 30);
 
     pair.repair();
     pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
