@@ -332,8 +332,13 @@ impl Node {
 
     /// Returns whether the running process has taken a log directory offline.
     pub fn has_offline_dir(&self) -> bool {
-        self.process()
-            .is_some_and(|id| kernel::with(|kernel| kernel.processes[id].has_offline_dir))
+        !self.offline_dirs().is_empty()
+    }
+
+    /// Returns the paths of the log directories that the running process has taken offline.
+    pub fn offline_dirs(&self) -> Vec<String> {
+        let dirs_of = |id: ProcessId| kernel::with(|it| it.processes[id].offline_dirs.clone());
+        self.process().map(dirs_of).unwrap_or_default()
     }
 
     /// Returns the error with which the latest process has exited.

@@ -29,13 +29,15 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::guarantees;
 use crate::kernel::{self, Kernel, ProcessId};
+use crate::{guarantees, observer};
 
 /// Real time without a system call after which a thread is assumed to be in an endless loop.
 const STANDSTILL_MAX: Duration = Duration::from_secs(300);
 /// Number of times that a process may execute one log statement within a simulated second.
-const REPETITIONS_MAX: usize = 2000;
+const REPETITIONS_MAX: usize = 400;
+/// The same for a node that has lost data, which logs each damaged segment several times.
+const REPETITIONS_AFTER_LOSS_MAX: usize = 2000;
 
 /// Notified when a node executes a log statement that it has rarely executed before. The node is
 /// then probably in the middle of an unusual change, which is a good time for a fault.
@@ -251,10 +253,10 @@ impl<S: Subscriber> Layer<S> for Log {
         if statement.name() == "incomplete_truncation" {
             restart_if_exhausted();
         }
-        if reports_offline_dir(event) {
+        if let Some(dir) = offline_dir(event) {
             kernel::with(|kernel| {
                 let id = kernel.caller_id();
-                kernel.processes[id].has_offline_dir = true;
+                kernel.processes[id].offline_dirs.push(dir);
             });
         }
 
@@ -270,9 +272,15 @@ impl<S: Subscriber> Layer<S> for Log {
     }
 }
 
-fn reports_offline_dir(event: &Event<'_>) -> bool {
-    *event.metadata().level() == Level::ERROR
-        && format_event(event, Duration::ZERO, "").contains("log directory failed and is offline")
+/// Returns the path of the log directory that an event reports as offline.
+fn offline_dir(event: &Event<'_>) -> Option<String> {
+    if *event.metadata().level() != Level::ERROR {
+        return None;
+    }
+
+    let line = format_event(event, Duration::ZERO, "");
+    let (_, fields) = line.split_once("log directory failed and is offline log_dir=")?;
+    fields.split(' ').next().map(str::to_owned)
 }
 
 /// Requests a restart of the calling node if it lacks disk space or file descriptors.
@@ -319,7 +327,7 @@ fn count_statement(statement: &Metadata<'_>) {
 /// Ends the run if the calling process executes a log statement in a busy loop. A loop with file
 /// calls needs minutes of real time to reach the limit on scheduling decisions.
 fn check_repetitions(place: &str) {
-    let looping = kernel::with(|kernel| {
+    let count = kernel::with(|kernel| {
         let mut all = REPETITIONS.lock().unwrap_or_else(PoisonError::into_inner);
         let key = (kernel.caller_id(), place.to_owned());
         let (second, count) = all.entry(key).or_default();
@@ -328,10 +336,18 @@ fn check_repetitions(place: &str) {
         }
 
         *count += 1;
-        (*count > REPETITIONS_MAX).then(|| kernel.caller().name.clone())
+        *count
     });
+    if count <= REPETITIONS_MAX {
+        return;
+    }
 
-    if let Some(name) = looping {
+    let has_loss = observer::inspect(|world| {
+        let node = observer::node_at(world.kernel.caller().address);
+        node.is_some_and(|node| world.loss(node).is_some())
+    });
+    if !has_loss || count > REPETITIONS_AFTER_LOSS_MAX {
+        let name = kernel::with(|kernel| kernel.caller().name.clone());
         fail(format!("{name} is in a busy loop that logs at {place}"));
     }
 }

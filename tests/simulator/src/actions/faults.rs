@@ -325,7 +325,7 @@ pub async fn full_disk(cluster: &Cluster) -> Result<()> {
     while node.process().is_some() && !node.is_ready() && now() < end {
         sleep(Duration::from_millis(500)).await;
     }
-    if node.has_offline_dir() {
+    if node.offline_dirs().contains(&path(volume)) {
         tolerances::RESTART_AFTER_START_ON_FULL_DISK.count();
         // Dropping the hold lets the supervisor start the node again.
         drop(node.stop().await);

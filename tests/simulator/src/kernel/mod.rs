@@ -116,8 +116,8 @@ pub struct Process {
     pub needs_restart: bool,
     /// Whether a fault has made a call on one of its own volumes fail with EIO.
     pub has_had_disk_error: bool,
-    /// Whether it has taken a log directory offline.
-    pub has_offline_dir: bool,
+    /// The paths of the log directories that it has taken offline.
+    pub offline_dirs: Vec<String>,
     pub has_ended: bool,
     /// Number of times that one of its threads was scheduled.
     pub steps: u64,
@@ -135,7 +135,7 @@ impl Process {
             pending_crash: None,
             needs_restart: false,
             has_had_disk_error: false,
-            has_offline_dir: false,
+            offline_dirs: Vec::new(),
             is_out_of_descriptors: false,
             has_ended: false,
             steps: 0,
