@@ -80,6 +80,12 @@ impl Brokers {
         }
     }
 
+    /// Returns whether a broker is unfenced, and has registered after its last power loss.
+    pub fn has_returned(&self, world: &World<'_>, node: i32) -> bool {
+        let broker = world.metadata.image().brokers.get(&node);
+        broker.is_some_and(|it| !it.fenced && !self.interrupted_epochs.contains(&it.epoch))
+    }
+
     /// Returns the offset up to which a process had applied the metadata before `time`, or -1.
     pub fn applied_offset(&self, process: ProcessId, time: Duration) -> i64 {
         let offsets = self.applied_offsets.get(&process);

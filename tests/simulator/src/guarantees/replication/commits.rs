@@ -97,10 +97,11 @@ impl History {
         };
 
         for node in eligible_replicas(world.metadata.image(), state) {
-            // A node that has lost data stays eligible until it registers again. It may then join
-            // the ISR before it has repaired its log (`docs/developing/repair.md`).
+            // A node that has lost data stays eligible until it registers again. With a damaged
+            // log, it may then join the ISR before the repair (`docs/developing/repair.md`).
             let has_records = self.has_committed_log(world, node)
-                || DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(world.loss(node).is_some());
+                || DAMAGED_REPLICA_IS_NOT_CHECKED
+                    .excuses(self.may_lack_records(world, brokers, node));
             if !has_records && state.elr.contains(&node) {
                 let current = min_isr(world, world.metadata.image(), &self.topic, node);
                 let of_leader = self.min_isr_since_write(world, brokers, last);
@@ -130,7 +131,8 @@ impl History {
         self.logs_on(world, node).any(|log| {
             let diverges = batch_before(log, end).is_some_and(|it| self.is_divergent(&it.header));
             let is_complete = log.end_offset() >= end && !diverges;
-            is_complete || DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(!self.is_intact(log))
+            let has_hole = || self.awaits_repair(node) && !self.is_intact(log);
+            is_complete || DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(has_hole())
         })
     }
 

@@ -208,6 +208,17 @@ impl History {
         (is_only_log && is_readable).then_some(log)
     }
 
+    /// Starts the damage of the replicas whose nodes have a loss. It may have changed only their
+    /// checkpoints or indexes.
+    pub fn record_losses(&mut self, world: &World<'_>) {
+        for node in world.nodes_with_losses() {
+            let has_log = self.logs_on(world, node).next().is_some();
+            if has_log || self.latest().replicas.contains(&node) {
+                self.damage.insert(node, None);
+            }
+        }
+    }
+
     /// Ends the damage of the nodes whose logs are repaired.
     pub fn record_repairs(&mut self, world: &World<'_>) {
         for (node, repaired_at) in self.damage.clone() {
@@ -222,16 +233,36 @@ impl History {
         }
     }
 
-    /// Returns whether a loss of a node can have affected an offset that has a leader epoch.
+    /// Returns whether a node has lost data, and its logs are not repaired yet.
+    pub fn awaits_repair(&self, node: i32) -> bool {
+        self.damage.get(&node) == Some(&None)
+    }
+
+    /// Returns whether a loss explains that a node lacks records although it counts as in sync.
+    ///
+    /// A power loss that has only shortened the log explains this until the broker is unfenced with
+    /// a new registration (KIP-966), unless all replicas have lost power.
+    pub fn may_lack_records(&self, world: &World<'_>, brokers: &Brokers, node: i32) -> bool {
+        let has_loss = |node: &i32| world.loss(*node).is_some();
+        has_loss(&node)
+            && (world.loss(node) == Some(Loss::Files)
+                || self.logs_on(world, node).any(|log| world.is_damaged(log))
+                || !brokers.has_returned(world, node)
+                || self.latest().replicas.iter().all(has_loss))
+    }
+
+    /// Returns whether a loss of a node can have affected its entry for the leader epoch that
+    /// starts at `offset`. Damage can change either number.
     pub fn may_be_damaged(&self, node: i32, epoch: i32, offset: i64) -> bool {
         self.damage.get(&node).is_some_and(|repaired_at| {
             repaired_at.is_none_or(|(last_epoch, end)| epoch <= last_epoch || offset < end)
         })
     }
 
-    /// Like [`Self::may_be_damaged`], for a batch.
+    /// Returns whether a loss of a node can have affected a batch.
     pub fn may_be_affected(&self, node: i32, batch: &BatchHeader) -> bool {
-        self.may_be_damaged(node, batch.leader_epoch, batch.base_offset)
+        let damage = self.damage.get(&node);
+        damage.is_some_and(|repaired_at| repaired_at.is_none_or(|(_, end)| batch.base_offset < end))
     }
 
     pub fn is_truncated_since(&self, node: i32, time: Duration) -> bool {

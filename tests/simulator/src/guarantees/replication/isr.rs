@@ -11,8 +11,10 @@ use ottla_base::ids::TopicIdPartition;
 use ottla_wire::messages::FetchPartition;
 
 use super::Partitions;
+use super::brokers::Brokers;
 use super::history::{History, State};
-use crate::guarantees::{loss_excuses, require};
+use crate::guarantees::require;
+use crate::guarantees::tolerances::DAMAGED_REPLICA_IS_NOT_CHECKED;
 use crate::observer::{Exchange, Request, World};
 
 /// The progress of a follower in one leader epoch. Its times are never later than the leader's.
@@ -81,7 +83,13 @@ impl History {
 
     /// Checks that a follower has the records of the earlier epochs. They may be committed even if
     /// they are above the high watermark of the new leader.
-    fn check_joining(&self, world: &World<'_>, follower: i32) -> Result<()> {
+    fn check_joining(
+        &self,
+        world: &World<'_>,
+        brokers: &Brokers,
+        follower: i32,
+        broker_epoch: i64,
+    ) -> Result<()> {
         let state = self.latest();
         let Some((leader_log, log)) = self
             .served_log(world, state.leader)
@@ -93,11 +101,17 @@ impl History {
         let mut headers = leader_log.batches().map(|batch| &batch.header);
         let inherited = headers.rfind(|header| header.leader_epoch < state.leader_epoch);
         let epoch_start = inherited.map_or(0, |header| header.next_offset());
+
+        // The leader may rely on a fetch from before the loss. The controller then rejects the old
+        // broker epoch (KIP-903).
+        let registered = world.metadata.image().brokers.get(&follower);
+        let is_outdated = registered.is_none_or(|broker| broker.epoch != broker_epoch);
+        let follows_loss = (is_outdated && world.loss(follower).is_some())
+            || self.may_lack_records(world, brokers, follower)
+            || self.may_lack_records(world, brokers, state.leader);
         require!(
             JOINING_FOLLOWER_HAS_CAUGHT_UP,
-            log.end_offset() >= epoch_start
-                || loss_excuses(world, follower)
-                || loss_excuses(world, state.leader),
+            log.end_offset() >= epoch_start || DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(follows_loss),
             "{log} is proposed for the ISR at offset {}, but the epoch starts at {epoch_start}",
             log.end_offset()
         );
@@ -148,7 +162,12 @@ fn members(proposal: &Proposal) -> Vec<(i32, i64)> {
 
 /// Checks that a leader proposes to remove only followers that have lagged, and to add only those
 /// that have caught up.
-pub fn check_proposals(world: &World<'_>, partitions: &Partitions, sent: &Request) -> Result<()> {
+pub fn check_proposals(
+    world: &World<'_>,
+    partitions: &Partitions,
+    brokers: &Brokers,
+    sent: &Request,
+) -> Result<()> {
     let request: AlterPartitionRequest = sent.decode()?;
 
     for (history, proposal) in proposals(partitions, &request) {
@@ -167,9 +186,9 @@ pub fn check_proposals(world: &World<'_>, partitions: &Partitions, sent: &Reques
         }
 
         let is_current = base.partition.partition_epoch == history.latest().partition_epoch;
-        for (follower, _) in members {
+        for (follower, broker_epoch) in members {
             if is_current && !base.partition.isr.contains(&follower) {
-                history.check_joining(world, follower)?;
+                history.check_joining(world, brokers, follower, broker_epoch)?;
             }
         }
     }

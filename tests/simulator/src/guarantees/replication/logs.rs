@@ -14,8 +14,8 @@ use super::brokers::Brokers;
 use super::commits::eligible_replicas;
 use super::history::{History, Written, batch_before};
 use crate::checks::durability::checkpointed_log_start;
-use crate::guarantees::require;
-use crate::guarantees::tolerances::DAMAGED_REPLICA_IS_NOT_CHECKED;
+use crate::guarantees::tolerances::{DAMAGED_REPLICA_IS_NOT_CHECKED, RECOVERY_APPENDS_MARKERS};
+use crate::guarantees::{loss_excuses, require};
 use crate::observer::{Batch, Cause, Log, LogChange, Loss, World};
 
 impl History {
@@ -28,6 +28,15 @@ impl History {
         self.log_ids.insert(change.log.id);
 
         if change.cause == Cause::Node {
+            // A node must undo an incomplete write before its next append.
+            for batch in &change.after_damage {
+                require!(
+                    LOGS_MATCH,
+                    DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(self.awaits_repair(change.log.node)),
+                    "{} has appended {batch} after invalid bytes",
+                    change.log
+                );
+            }
             for batch in change.added.iter().chain(&change.after_damage) {
                 self.check_added(world, brokers, change, batch)?;
             }
@@ -171,7 +180,8 @@ impl History {
         let known = &self.states_of(brokers, process, world.now)[0].partition;
         require!(
             ONLY_THE_LEADER_APPENDS,
-            (writer == process && epoch >= known.leader_epoch) || is_recovery,
+            (writer == process && epoch >= known.leader_epoch)
+                || RECOVERY_APPENDS_MARKERS.excuses(is_recovery),
             "{log} has appended {batch} after a restart, or although it knows epoch {}",
             known.leader_epoch
         );
@@ -221,7 +231,7 @@ impl History {
     fn check_truncation(&self, world: &World<'_>, change: &LogChange, first: &Batch) -> Result<()> {
         let log = &change.log;
         let state = self.latest();
-        if change.cause != Cause::Node || world.loss(log.node) == Some(Loss::Files) {
+        if change.cause != Cause::Node {
             return Ok(());
         }
 
@@ -233,20 +243,25 @@ impl History {
         let volume = &world.kernel.volumes[log.id.0];
         let start = checkpointed_log_start(volume, &format!("{}-{}", log.topic, log.partition));
         let are_all_deleted = start >= Some(self.committed_end());
+        let has_damaged_files = world.loss(log.node) == Some(Loss::Files);
         require!(
             ELIGIBLE_REPLICAS_ARE_COMPLETE,
-            !is_eligible || !loses_committed_records || are_all_deleted,
+            !is_eligible
+                || !loses_committed_records
+                || are_all_deleted
+                || DAMAGED_REPLICA_IS_NOT_CHECKED.excuses(has_damaged_files),
             "{log} has removed the committed {first}, and the partition is {state:?}"
         );
 
         // A move between log directories removes the whole old log.
         let header = &first.header;
         let is_own_epoch = state.leader == log.node && header.leader_epoch == state.leader_epoch;
-        if is_own_epoch && !change.is_gone && world.loss(log.node).is_none() {
+        if is_own_epoch && !change.is_gone {
             let written = self.written.get(&(header.leader_epoch, header.base_offset));
             require!(
                 LEADER_NEVER_TRUNCATES,
-                written.is_none_or(|written| written.copies.len() == 1),
+                written.is_none_or(|written| written.copies.len() == 1)
+                    || loss_excuses(world, log.node),
                 "the leader {log} has removed {first}, which a follower has copied"
             );
         }

@@ -69,7 +69,9 @@ impl Check for Replication {
         match ApiKey::try_from(request.header.api_key) {
             Ok(ApiKey::BrokerHeartbeat) => self.brokers.heartbeat_sent(request),
             Ok(ApiKey::BrokerRegistration) => self.brokers.registration_sent(request),
-            Ok(ApiKey::AlterPartition) => isr::check_proposals(world, &self.partitions, request),
+            Ok(ApiKey::AlterPartition) => {
+                isr::check_proposals(world, &self.partitions, &self.brokers, request)
+            }
             _ => Ok(()),
         }
     }
@@ -116,8 +118,7 @@ impl Check for Replication {
         changes: &Changes,
     ) -> Result<()> {
         for history in self.partitions.values_mut() {
-            let victims = world.nodes_with_losses();
-            history.damage.extend(victims.map(|node| (node, None)));
+            history.record_losses(world);
             if changes.is_remounted {
                 history.accept_blackout(world);
             }

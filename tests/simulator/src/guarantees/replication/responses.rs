@@ -355,7 +355,8 @@ impl Response<'_, '_> {
         });
         let end = first_later.map_or(log.end_offset(), |batch| batch.header.base_offset);
         let last = &batch_before(log, end)?.header;
-        (!history.may_be_affected(self.node, last)).then_some((last.leader_epoch, end))
+        let is_damaged = history.may_be_damaged(self.node, last.leader_epoch, last.base_offset);
+        (!is_damaged).then_some((last.leader_epoch, end))
     }
 
     fn check_listed(
