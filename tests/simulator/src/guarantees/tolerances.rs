@@ -12,13 +12,9 @@ super::rows! {
     // The quorum.
 
     /// A node whose metadata log was damaged or replaced is exempt from the checks that compare it
-    /// with its files, until the loss ends. Raft requires stable storage (section 5.1 of the paper).
-    /// The committed log must still survive each election. Also counts omitted checks.
+    /// with its files, until the loss ends. Raft requires stable storage (section 5.1 of the
+    /// paper). The committed log must still survive each election. Also counts omitted checks.
     DAMAGED_METADATA_LOG_IS_NOT_CHECKED,
-    /// A broker may be fenced in the second half of its session, counted from the arrival of its
-    /// heartbeat. The controller may have read its clock before that arrival, and the observer
-    /// cannot see when. The half is a choice of the simulator.
-    SESSION_IS_RENEWED_WITH_EARLIER_TIME,
 
     // Replication.
 
@@ -43,22 +39,24 @@ super::rows! {
     /// follows from the loss that KIP-966 (motivation) describes, so not with `flush.messages=1`.
     /// Such a log can also end in a gap, which `ottla scrub --compare` reports as unchecked.
     COMPACTED_REPLICAS_DIFFER_AFTER_BLACKOUT,
-    /// After a loss during other faults, the operator accepts the loss of a range for which no other
-    /// replica has records with the leader epochs of the damaged one. That includes a replica that
-    /// has lost these epochs (`docs/developing/repair-limits.md`). Counts ranges in each attempt.
+    /// After a loss during other faults, the operator accepts the loss of a range for which no
+    /// other replica has records with the leader epochs of the damaged one. That includes a replica
+    /// that has lost these epochs (`docs/developing/repair-limits.md`). Counts ranges in each
+    /// attempt.
     LOSS_WITHOUT_COPY_IS_ACCEPTED,
-    /// The operator also accepts the loss of a range of a compacted log that another replica has. It
-    /// is no source unless it matches exactly, or is in sync and intact (`repair-limits.md`).
+    /// The operator also accepts the loss of a range of a compacted log that another replica has.
+    /// It is no source unless it matches exactly, or is in sync and intact (`repair-limits.md`).
     COMPACTED_LOSS_IS_ACCEPTED,
     /// After a power loss, the only replica appends abort markers in the last epoch of its log,
     /// before it leads again. `docs/developing/repair.md`, "Lost records".
     RECOVERY_APPENDS_MARKERS,
-    /// A checkpoint that an action has damaged can outlast the repair of its node, which ignores it.
-    /// Kafka's `LogManager.loadLogs` does the same with recovery points and log start offsets.
+    /// A checkpoint that an action has damaged can outlast the repair of its node, which ignores
+    /// it. Kafka's `LogManager.loadLogs` does the same with recovery points and log start offsets.
     /// Counts each second.
     MALFORMED_CHECKPOINT_STAYS,
     /// The segments of a deleted topic stay in a stray directory or in the quarantine
-    /// (`docs/developing/repair.md`). Kafka's `LogManager.loadLog` also only renames a stray replica.
+    /// (`docs/developing/repair.md`). Kafka's `LogManager.loadLog` also only renames a stray
+    /// replica.
     STRAY_REPLICAS_STAY,
     /// No log directory of a second broker fails during a loss. A record may have only two copies,
     /// and Kafka keeps it only while one in-sync replica stays alive (design documentation,

@@ -123,6 +123,8 @@ struct Losses {
     by_node: BTreeMap<i32, Loss>,
     /// The replicas that have lost more than their end, by node, topic and partition.
     with_holes: BTreeSet<(i32, String, i32)>,
+    /// The nodes on which an action has changed a file in the directory of the metadata log.
+    with_damaged_metadata: BTreeSet<i32>,
 }
 
 impl World<'_> {
@@ -138,6 +140,11 @@ impl World<'_> {
             let replica = (log.node, log.topic.clone(), log.partition);
             loss == Loss::Files || self.losses.with_holes.contains(&replica)
         })
+    }
+
+    /// Returns whether a loss may have changed the metadata log of a node, or a file next to it.
+    pub fn has_damaged_metadata(&self, node: i32) -> bool {
+        self.losses.with_damaged_metadata.contains(&node)
     }
 
     /// Returns the nodes for which [`Self::loss`] returns a loss.
@@ -318,11 +325,18 @@ impl Observer {
 
     fn refresh_volume(&mut self, kernel: &Kernel, id: VolumeId, changes: &Changes) -> Result<()> {
         let cause = self.logs.cause_of(kernel, id, changes);
-        if let Some(node) = logs::owner(&kernel.volumes[id]) {
+        let owner = logs::owner(&kernel.volumes[id]);
+        if let Some(node) = owner {
             self.record_loss(node, cause);
         }
 
         let refreshed = self.logs.refresh(kernel, id, changes, cause);
+        let affects_metadata = refreshed.metadata_log.is_some()
+            || refreshed.changes.iter().any(|it| it.log.is_metadata());
+        if cause == Cause::Scenario && self.losses.is_in_progress && affects_metadata {
+            self.losses.with_damaged_metadata.extend(owner);
+        }
+
         for change in &refreshed.changes {
             let log = &change.log;
             if cause == Cause::PowerLoss && self.losses.is_in_progress && !change.is_truncation() {

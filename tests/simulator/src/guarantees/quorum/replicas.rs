@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::history::Position;
 use super::timeline::Timeline;
+use crate::guarantees::tolerances::DAMAGED_METADATA_LOG_IS_NOT_CHECKED;
 use crate::kernel::VolumeId;
-use crate::observer::{Log, LogId, Loss, QuorumState, World};
+use crate::observer::{Log, LogId, QuorumState, World};
 
 /// The metadata log of a node on one disk. A node with another disk is another replica, which has
 /// made no promises.
@@ -44,9 +45,9 @@ impl Replica {
     }
 }
 
-/// Returns whether the files of a node may contain anything.
+/// Returns whether the metadata log of a node may contain anything, and counts that exemption.
 pub fn is_damaged(world: &World<'_>, node: i32) -> bool {
-    world.loss(node) == Some(Loss::Files)
+    DAMAGED_METADATA_LOG_IS_NOT_CHECKED.excuses(world.has_damaged_metadata(node))
 }
 
 #[derive(Default)]

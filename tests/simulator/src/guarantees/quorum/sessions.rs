@@ -11,6 +11,9 @@ use crate::guarantees::require;
 use crate::injector::quorum_leader;
 use crate::observer::{Check, Commit, Exchange, Request, World};
 
+/// The controller rounds the readings of two clocks to milliseconds.
+const CLOCK_PRECISION: Duration = Duration::from_millis(5);
+
 /// A broker epoch identifies a session, because it is the offset of the registration.
 #[derive(Default)]
 pub struct Sessions {
@@ -68,10 +71,9 @@ impl Check for Sessions {
                 && plan.setting("ottla.broker.early.fencing.enable").is_some()
                 && let Some(&renewed_at) = self.renewed_at.get(&before.epoch)
             {
-                // The controller may have read its clock before the heartbeat arrived.
                 require!(
                     BROKER_SESSION_LASTS,
-                    world.now >= renewed_at + plan.session_timeout() / 2,
+                    world.now + CLOCK_PRECISION >= renewed_at + plan.session_timeout(),
                     "broker {} is fenced or replaced after a heartbeat at {renewed_at:.4?}",
                     before.id
                 );
