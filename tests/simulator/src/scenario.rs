@@ -137,7 +137,8 @@ async fn simulate(plan: Plan) -> Result<()> {
 
     // A blackout cuts the power of all nodes. It may lose acknowledged records, so it follows the
     // checks of the clients.
-    if one_in(3) && !NO_BLACKOUT_WITH_TIERED_STORAGE.excuses(cluster.plan.is_tiered) {
+    let may_lose_tiered_records = cluster.plan.is_tiered && !cluster.plan.is_durable;
+    if one_in(3) && !NO_BLACKOUT_WITH_TIERED_STORAGE.excuses(may_lose_tiered_records) {
         recovery::check_blackout(cluster).await?;
     }
 

@@ -7,6 +7,7 @@ pub mod leaks;
 pub mod limits;
 pub mod recovery;
 pub mod replicas;
+mod synced_records;
 
 use std::time::Duration;
 

@@ -14,24 +14,29 @@ use std::sync::{Arc, mpsc};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::join_all;
+use ottla_base::ids::TopicIdPartition;
 use ottla_client::producer::{Record, TopicWriter};
 use ottla_client::{Client, NewTopic, Producer, ProducerSettings};
 use ottla_client_operations::balancer::{Directive, read_directives};
 use ottla_client_operations::health::{Health, State};
-use ottla_client_operations::repairs;
+use ottla_client_operations::repairs::{self, DamageRow};
+use ottla_metadata::image::ConfigResource;
 use tokio::time::sleep;
 use tracing::info;
 
+use super::durability::checkpointed_log_start;
 use super::limits::MayTake;
 use super::must;
+use super::synced_records::SyncedRecords;
 use crate::cluster::{Cluster, client_config, connect, feature_level, wait_up_to};
 use crate::guarantees::tolerances::{
-    COMPACTED_REPLICAS_DIFFER_AFTER_BLACKOUT, UNSYNCED_RECORDS_IN_BLACKOUT,
+    COMPACTED_LOSS_IS_ACCEPTED, COMPACTED_REPLICAS_DIFFER_AFTER_BLACKOUT,
+    LOSS_WITHOUT_COPY_IS_ACCEPTED, UNSYNCED_RECORDS_IN_BLACKOUT,
 };
 use crate::kernel::{self, Crash};
 use crate::load::{create, is_compacted};
 use crate::node::Node;
-use crate::observer;
+use crate::observer::{self, Log, World};
 
 /// The topic with which the checks test whether writes succeed.
 pub const PROBE_TOPIC: &str = "probe";
@@ -122,6 +127,7 @@ pub async fn await_repair(cluster: &Cluster) {
             check_nodes(cluster)?;
             let client = connect().await?;
             let ranges = unrepairable_ranges(&client).await?;
+            check_are_lost(&ranges).context(MayTake::REPAIR)?;
             repairs::accept_losses(&client, &ranges).await?;
             check_partitions(cluster, &client)
                 .await
@@ -134,9 +140,79 @@ pub async fn await_repair(cluster: &Cluster) {
     must("repair all damage", async || check_scrub().await).await;
 }
 
-/// Cuts the power of all nodes, which may lose acknowledged records. The cluster must recover, and
-/// its replicas must agree. The checks of replication require the records that were synced.
+/// Checks that the partition of each range needs an operator. Accepting a loss takes the records
+/// from any replica, so it would hide a repair that has overlooked a copy.
+fn check_are_lost(ranges: &[DamageRow]) -> Result<()> {
+    observer::inspect(|world| {
+        for row in ranges {
+            let topic = &row.offsets.topic;
+            let configs = &world.metadata.image().configs;
+            let policy = configs.value(&ConfigResource::topic(topic.as_str()), "cleanup.policy");
+            let is_compacted = policy.is_some_and(|policy| policy.contains("compact"));
+
+            // A broker can report all ranges of a segment because of one of them.
+            let mut of_partition = ranges.iter().filter(|other| {
+                other.offsets.topic == *topic && other.offsets.partition == row.offsets.partition
+            });
+            let lacks_copy = of_partition.any(|other| !has_copy(world, other));
+            ensure!(
+                LOSS_WITHOUT_COPY_IS_ACCEPTED.excuses(lacks_copy)
+                    || COMPACTED_LOSS_IS_ACCEPTED.excuses(is_compacted),
+                "{row:?} is reported as lost, but other replicas have these records"
+            );
+        }
+        Ok(())
+    })
+}
+
+/// Returns whether other replicas have all records of a range, with the leader epochs that the
+/// damaged replica has checkpointed for them.
+fn has_copy(world: &World<'_>, row: &DamageRow) -> bool {
+    let range = &row.offsets;
+    let Some(topic) = world.metadata.image().topics.by_name(&range.topic) else {
+        return false;
+    };
+    let id = TopicIdPartition {
+        topic_id: topic.id,
+        partition: range.partition,
+    };
+    let state = world.metadata.partition(id);
+    let is_assigned = |log: &&Log| state.is_some_and(|it| it.replicas.contains(&log.node));
+    let current = world.logs.of_partition(id).filter(|log| !log.is_future);
+    let (damaged, sources): (Vec<&Log>, Vec<&Log>) = current
+        .filter(is_assigned)
+        .partition(|log| log.node == row.broker);
+    let [damaged] = damaged[..] else {
+        return false;
+    };
+
+    let directory = format!("{}-{}", range.topic, range.partition);
+    (range.first_offset..=range.last_offset).all(|offset| {
+        let epoch = checkpointed_epoch(world, damaged, offset);
+        sources.iter().any(|log| {
+            let start = checkpointed_log_start(&world.kernel.volumes[log.id.0], &directory);
+            let header = log.batch_at(offset).map(|batch| batch.header);
+            start.is_none_or(|start| start <= offset)
+                && header.is_some_and(|it| it.record_count > 0 && Some(it.leader_epoch) == epoch)
+        })
+    })
+}
+
+/// Returns the leader epoch that the `leader-epoch-checkpoint` of a log has for an offset.
+fn checkpointed_epoch(world: &World<'_>, log: &Log, offset: i64) -> Option<i32> {
+    let text = str::from_utf8(log.file(world.kernel, "leader-epoch-checkpoint")?).ok()?;
+    text.lines().rev().find_map(|line| {
+        let (epoch, start) = line.split_once(' ')?;
+        let start: i64 = start.parse().ok()?;
+        epoch.parse().ok().filter(|_| start <= offset)
+    })
+}
+
+/// Cuts the power of all nodes, which may lose acknowledged records. The cluster must recover, its
+/// replicas must agree, and the records that all replicas had synced must remain.
 pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
+    let synced = SyncedRecords::read().await;
+
     // The loss never ends for the observer. A coordinator that has lost its decision to commit
     // aborts that transaction at its timeout, which may be long after the recovery.
     observer::begin_loss();
@@ -163,12 +239,15 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
 
     let is_tolerated = |topic: &str, partition: i32| {
         let has_range = dropped.contains(&(topic.to_owned(), partition));
-        let may_differ = lacks_elr || (has_range && tombstones_expire);
+        let may_differ =
+            !cluster.plan.is_durable && (lacks_elr || (has_range && tombstones_expire));
         COMPACTED_REPLICAS_DIFFER_AFTER_BLACKOUT.excuses(may_differ && is_compacted(topic))
     };
     super::replicas::compare_batches(is_tolerated)
         .await
-        .context("after a blackout")
+        .context("after a blackout")?;
+
+    synced.check().await
 }
 
 /// Waits until the cluster is healthy again. Meanwhile, it accepts the loss of unrepairable ranges
@@ -204,7 +283,7 @@ async fn recover_from_blackout(cluster: &Cluster) -> BTreeSet<(String, i32)> {
 }
 
 /// Returns the damaged ranges whose loss an operator would have to accept.
-async fn unrepairable_ranges(client: &Client) -> Result<Vec<repairs::DamageRow>> {
+async fn unrepairable_ranges(client: &Client) -> Result<Vec<DamageRow>> {
     let all = repairs::Selection::new(client, &[], &[]).await?;
     let report = repairs::damage(client, &all).await?;
     Ok(repairs::plan_losses(&all, &report.damage))

@@ -115,6 +115,9 @@ super::rows! {
     /// With `flush.messages=1`, the leader has synced each acknowledged record, and the ISR each
     /// committed one. Documentation of that setting.
     DURABLE_RECORDS_ARE_SYNCED,
+    /// A power loss of all nodes keeps the committed records that each replica had synced. Kafka's
+    /// documentation, "Application vs. OS Flush Management"; `docs/developing/repair.md`.
+    SYNCED_RECORDS_SURVIVE_BLACKOUT,
     /// A repair replaces no committed record by an empty batch, even at the request of an operator.
     /// `docs/developing/repair.md`: a single loss leaves an intact copy.
     ONLY_UNCOMMITTED_RECORDS_ARE_DROPPED,
