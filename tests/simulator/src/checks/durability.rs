@@ -20,7 +20,7 @@ use ottla_storage::batch::BatchHeader;
 use tokio::time::sleep;
 
 use crate::cluster::Cluster;
-use crate::guarantees::tolerances::DAMAGED_REPLICA_IS_NOT_CHECKED;
+use crate::guarantees::tolerances::{DAMAGED_REPLICA_IS_NOT_CHECKED, MALFORMED_CHECKPOINT_STAYS};
 use crate::kernel::{self, File, Inode, Volume};
 use crate::observer::{self, Loss};
 use crate::report::fail;
@@ -44,12 +44,34 @@ struct Start {
 /// Checks the log directories of all brokers periodically, until the run ends.
 pub async fn watch(cluster: &Cluster) {
     let mut previous = Starts::new();
+    let mut victims = BTreeSet::new();
     loop {
         sleep(INTERVAL).await;
+
+        observer::inspect(|world| {
+            let has_damaged_files = |node: &i32| world.loss(*node) == Some(Loss::Files);
+            victims.extend(world.nodes_with_losses().filter(has_damaged_files));
+        });
+        check_formats(cluster, &victims);
 
         let starts = inspect_brokers(cluster);
         check_deletions(&previous, &starts);
         previous = starts;
+    }
+}
+
+/// Checks that the checkpoints are well-formed. The `victims` of an action that has damaged files
+/// ignore a malformed one, and replace it only when its offsets change.
+fn check_formats(cluster: &Cluster, victims: &BTreeSet<i32>) {
+    for node in cluster.brokers() {
+        for &id in &node.log_dirs {
+            for name in [RECOVERY_POINTS, CLEANER_OFFSETS, LOG_STARTS] {
+                let is_valid = kernel::with(|it| parse_offsets(&it.volumes[id], name).is_some());
+                if !is_valid && !MALFORMED_CHECKPOINT_STAYS.excuses(victims.contains(&node.id)) {
+                    fail(format!("{} has written a malformed {name}", node.name));
+                }
+            }
+        }
     }
 }
 
@@ -110,8 +132,13 @@ fn entry<'a>(volume: &'a Volume, name: &str) -> Option<&'a Inode> {
 /// Returns the offsets of a checkpoint file by the directory name of their partition. A node
 /// ignores a truncated or malformed file.
 fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
+    parse_offsets(volume, checkpoint).unwrap_or_default()
+}
+
+/// Like [`offsets`], but returns `None` for a malformed file.
+fn parse_offsets(volume: &Volume, checkpoint: &str) -> Option<BTreeMap<String, i64>> {
     let Some(inode) = entry(volume, checkpoint) else {
-        return BTreeMap::new();
+        return Some(BTreeMap::new());
     };
     let text = str::from_utf8(inode.file.written()).unwrap_or_default();
 
@@ -127,11 +154,7 @@ fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
     let declared_count = text.lines().nth(1);
     let actual_count = offsets.len().to_string();
     let is_complete = declared_count == Some(actual_count.as_str());
-    if is_complete {
-        offsets
-    } else {
-        BTreeMap::new()
-    }
+    is_complete.then_some(offsets)
 }
 
 /// Returns the log start offset that the checkpoint has for the directory of a partition.

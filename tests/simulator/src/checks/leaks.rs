@@ -24,6 +24,7 @@ use crate::cluster::{CLIENT_ADDRESS, Cluster, any_result, connect};
 use crate::guarantees::require;
 use crate::guarantees::tolerances::{
     OBJECTS_OUTLIVE_INTERRUPTED_DELETION, OBJECTS_OUTLIVE_LATE_UPLOAD,
+    OFFSETS_OUTLIVE_TOPIC_AFTER_FAILOVER, STRAY_REPLICAS_STAY,
 };
 use crate::kernel::{self, VolumeId};
 use crate::node::{Node, path};
@@ -134,11 +135,7 @@ pub async fn check_topic_deletion(cluster: &Cluster) -> Result<()> {
     must("delete the topics", async || delete_client_topics().await).await;
 
     must("delete the offsets", async || {
-        // The successor of a coordinator does not see the deletion.
-        if coordinator_epochs() == coordinators {
-            check_offsets().await?;
-        }
-        Ok(())
+        check_offsets(&coordinators).await
     })
     .await;
 
@@ -175,12 +172,14 @@ fn coordinator_epochs() -> Vec<i32> {
     partitions.map(|state| state.leader_epoch).collect()
 }
 
-/// Checks that the group with the name of the probe topic has no offsets.
-async fn check_offsets() -> Result<()> {
+/// Checks that the group with the name of the probe topic has no offsets. `coordinators` has the
+/// leader epochs from before the deletion.
+async fn check_offsets(coordinators: &[i32]) -> Result<()> {
     let offsets = connect().await?.group_offsets(PROBE_TOPIC).await?;
     require!(
         OFFSETS_END_WITH_TOPIC,
-        offsets.is_empty(),
+        offsets.is_empty()
+            || OFFSETS_OUTLIVE_TOPIC_AFTER_FAILOVER.excuses(coordinator_epochs() != coordinators),
         "a group still has {offsets:?}"
     );
     Ok(())
@@ -210,10 +209,12 @@ fn check_files(cluster: &Cluster, old_files: &BTreeSet<String>) -> Result<()> {
             is_temporary || file.ends_with(".log")
         };
 
-        // A node keeps these files for the operator on purpose: stray replicas, and the copies of
-        // files that a repair has replaced.
-        let is_set_aside = file.contains("-stray") || file.contains("quarantine");
-        ensure!(!is_leaked || is_set_aside, "{file} still exists");
+        // The quarantine is a stray directory too.
+        let is_set_aside = file.contains("-stray");
+        ensure!(
+            !is_leaked || STRAY_REPLICAS_STAY.excuses(is_set_aside),
+            "{file} still exists"
+        );
     }
     Ok(())
 }
