@@ -20,7 +20,7 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::actions::{ABSENCES, FAILOVERS, FAULTS, LOSSES, OPERATIONS, PROCEDURES};
+use crate::actions::{ABSENCES, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS, PROCEDURES};
 use crate::guarantees::{GUARANTEES, TOLERANCES};
 use crate::report::Report;
 
@@ -281,12 +281,14 @@ impl Totals {
 
     /// Returns the names of the actions that have never completed.
     fn missing_actions(&self) -> Vec<&'static str> {
-        [FAULTS, FAILOVERS, ABSENCES, LOSSES, OPERATIONS, PROCEDURES]
-            .into_iter()
-            .flatten()
-            .map(|action| action.name)
-            .filter(|name| self.count(name) == 0)
-            .collect()
+        [
+            FAULTS, FAILOVERS, ABSENCES, OPENINGS, LOSSES, OPERATIONS, PROCEDURES,
+        ]
+        .into_iter()
+        .flatten()
+        .map(|action| action.name)
+        .filter(|name| self.count(name) == 0)
+        .collect()
     }
 
     /// Prints how often each action has completed.
@@ -295,6 +297,7 @@ impl Totals {
             ("faults", FAULTS),
             ("failovers", FAILOVERS),
             ("absences", ABSENCES),
+            ("openings", OPENINGS),
             ("losses", LOSSES),
             ("operations", OPERATIONS),
             ("procedures", PROCEDURES),
