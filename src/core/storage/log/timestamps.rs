@@ -98,7 +98,7 @@ impl Log {
     }
 
     /// Returns the kind of the last marker of a producer, if its timestamp is at least `since_ms`.
-    /// Blocks.
+    /// Ignores abort markers without aborted records, such as the repetition of a marker. Blocks.
     pub fn last_marker_since(&self, producer_id: i64, since_ms: i64) -> Result<Option<EndTxn>> {
         let Some(since) = self.offset_for_timestamp(since_ms, Blocking::Allowed)? else {
             return Ok(None);
@@ -120,6 +120,13 @@ impl Log {
                 Blocking::Allowed,
             )?;
 
+            // Without a readable transaction index, each marker may have aborted records.
+            let aborted = segment.txn_index().entries();
+            let aborts_nothing = |offset| {
+                let entries = aborted.as_ref();
+                entries.is_ok_and(|all| all.iter().all(|txn| txn.last_offset != offset))
+            };
+
             while let Some(next) = walk.next_header().transpose().map_err(failed)? {
                 let AnyBatch::Current(header) = next.batch else {
                     continue;
@@ -129,11 +136,16 @@ impl Log {
                 }
 
                 let bytes = walk.front(&next, header.size_bytes()).map_err(failed)?;
-                if let Ok(Some(marker)) = Marker::of(&header, bytes) {
-                    // Each marker replaces the result. Timestamps need not increase with offsets,
-                    // so the last marker can be too old even if an earlier one was not.
-                    last = (header.max_timestamp >= since_ms).then_some(marker.kind);
+                let Ok(Some(marker)) = Marker::of(&header, bytes) else {
+                    continue;
+                };
+                if marker.kind == EndTxn::Abort && aborts_nothing(header.base_offset) {
+                    continue;
                 }
+
+                // Each marker replaces the result. Timestamps need not increase with offsets, so
+                // the last marker can be too old even if an earlier one was not.
+                last = (header.max_timestamp >= since_ms).then_some(marker.kind);
             }
         }
 

@@ -109,8 +109,7 @@ super::rows! {
     PRODUCER_STATE_AFTER_ACCEPTED_LOSS,
     /// After a power loss, a coordinator without other replicas aborts a transaction if a partition
     /// has an abort marker of its producer with a timestamp after its start. Log recovery writes
-    /// such markers, but one may also be a repetition (`docs/developing/repair-limits.md`). Apache
-    /// Kafka keeps the transaction open.
+    /// such markers (`docs/developing/repair-limits.md`). Apache Kafka keeps the transaction open.
     ONLY_REPLICA_ABORTS_AFTER_POWER_LOSS,
 
     // Classic and consumer groups.

@@ -155,6 +155,22 @@ fn an_abort_in_a_later_segment_is_found_and_rebuilt() {
 }
 
 #[test]
+fn a_repeated_abort_marker_does_not_count_as_the_last_marker() {
+    let bench = Bench::new(small());
+    let abort_at = |time_ms| {
+        let appended = end_txn(&bench.log, 1, 1, EndTxn::Abort, time_ms);
+        committed(&bench.log, appended).unwrap();
+    };
+    data(&bench, 1, 0, 0, &["a"], true).unwrap();
+    abort_at(2000);
+    abort_at(4000);
+
+    let last_marker_since = |time_ms| bench.log.last_marker_since(1, time_ms).unwrap();
+    assert_eq!(last_marker_since(1500), Some(EndTxn::Abort));
+    assert_eq!(last_marker_since(3000), None);
+}
+
+#[test]
 fn fenced_producers_get_an_error() {
     let bench = Bench::new(small());
     data(&bench, 1, 3, 0, &["x"], true).unwrap();
