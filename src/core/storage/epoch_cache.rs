@@ -187,7 +187,15 @@ impl EpochCache {
     /// after damaged batches were replaced by those of another replica, which may show epochs that
     /// the cache lacks. Does nothing if the resulting epochs would decrease or be negative, because
     /// look-ups rely on increasing, valid epochs.
-    pub fn correct(&mut self, offsets: Range<i64>, starts: &[EpochStart]) -> Result<()> {
+    ///
+    /// A segment can have batches before `log_start`. They get no entries, because the next load
+    /// would lower the log start offset to the first entry.
+    pub fn correct(
+        &mut self,
+        offsets: Range<i64>,
+        starts: &[EpochStart],
+        log_start: i64,
+    ) -> Result<()> {
         let entries = splice_epochs(&self.entries, offsets, starts);
         let is_valid = entries.is_sorted_by_key(|entry| entry.epoch)
             && entries.iter().all(|entry| entry.epoch >= 0);
@@ -196,6 +204,7 @@ impl EpochCache {
         }
 
         self.entries = Arc::new(entries);
+        self.drop_from_start(log_start);
         self.write_changed_entries()
     }
 
@@ -466,7 +475,7 @@ mod tests {
         };
 
         faults.set(DiskOp::Write, Errno::ENOSPC);
-        assert!(cache.correct(5..20, &[corrected]).is_err());
+        assert!(cache.correct(5..20, &[corrected], 0).is_err());
         faults.clear();
 
         cache.persist(20, Durability::Synced).unwrap();

@@ -556,8 +556,9 @@ impl Rewrite<'_> {
 
         if self.has_unknown_epoch {
             let _writer = self.lock_unchanged()?;
+            let log_start = log.log_start_offset();
             log.epochs
-                .change(|epochs| epochs.correct(self.offsets(), &self.epochs))?;
+                .change(|epochs| epochs.correct(self.offsets(), &self.epochs, log_start))?;
         }
 
         if is_compacted_differently {

@@ -245,6 +245,23 @@ fn a_read_for_a_follower_requests_the_repair_of_a_wrong_leader_epoch() {
 }
 
 #[test]
+fn a_rewrite_does_not_restore_deleted_records() {
+    let mut bench = Bench::new(small());
+    for epoch in [1, 1].into_iter().chain([4; 20]) {
+        produce(&bench.log, batch_of(0, &["x"]), epoch).unwrap();
+    }
+    bench.log.raise_high_watermark(22);
+    bench.log.delete_records_before(3).unwrap();
+
+    // The first segment still has the deleted batches of epoch 1.
+    let first_segment = 0..bench.log.segments()[1].base_offset();
+    drop_damage(&bench.log, first_segment).unwrap();
+
+    bench.restart_cleanly();
+    assert_eq!(bench.log.log_start_offset(), 3);
+}
+
+#[test]
 fn a_truncation_cancels_a_rewrite() {
     let (bench, bases) = written();
     let mut rewrite = bench.log.rewrite(0..bases[1], 0).unwrap();
