@@ -102,7 +102,6 @@ fn formatting_does_not_resume_beside_other_files() {
             "b/meta.properties",
             "version=0\nbroker.id=1\ncluster.id=first\n",
         ),
-        ("a/__cluster_metadata-0/quorum-state", ""),
     ] {
         let root = after(&STEPS[..9]);
         fs::write(root.path().join(name), text).expect("written");
@@ -113,6 +112,18 @@ fn formatting_does_not_resume_beside_other_files() {
             "{refusal}"
         );
     }
+}
+
+#[test]
+fn formatting_does_not_resume_beside_a_used_metadata_log() {
+    let root = after(&STEPS[..9]);
+    fs::write(root.path().join("a/__cluster_metadata-0/quorum-state"), "").expect("written");
+
+    let refusal = plan_format(&load(root.path(), &["a", "b"], &[]), file()).expect_err("a refusal");
+    assert!(
+        refusal.to_string().contains("the directory contains logs"),
+        "{refusal}"
+    );
 }
 
 #[test]

@@ -590,17 +590,14 @@ fn a_lagging_follower_keeps_its_copy_of_a_batch_whose_epoch_is_unknown() {
 
         assert_eq!(fetch(), Err(ErrorCode::CorruptMessage));
         repair();
-        if has_header {
-            assert_eq!((fetch(), batches(&led.log())), (Ok(None), original));
-        } else {
-            assert_eq!(
-                (fetch(), led.lost_offsets()),
-                (Err(ErrorCode::CorruptMessage), 1)
-            );
-            led.accept_loss(last_offset..last_offset + 1);
-            repair();
-            assert_eq!(fetch(), Ok(Some((7, last_offset))));
-        }
+        assert_eq!(
+            (fetch(), led.lost_offsets()),
+            (Err(ErrorCode::CorruptMessage), 1)
+        );
+
+        led.accept_loss(last_offset..last_offset + 1);
+        repair();
+        assert_eq!(fetch(), Ok(Some((7, last_offset))));
     }
 }
 

@@ -242,7 +242,8 @@ fn a_search_by_timestamp_does_not_skip_a_damaged_batch() {
             .unwrap()
             .offset
     };
-    assert_eq!([1, 2, 3].map(offset_at), [2, 4, 6]);
+    // The damaged batch may have the same timestamp as the next one.
+    assert_eq!([1, 2, 3, 4].map(offset_at), [2, 4, 4, 8]);
 }
 
 /// Returns a log with a plain record, an aborted and a committed transaction, and the position of
