@@ -13,7 +13,7 @@
 //!   replicas. Faults and operations may run meanwhile.
 //! - Procedure: one longer task of an operator, such as a rolling restart, with its own checks.
 //!
-//! A third of the seeds end with a fault that stays, while the other nodes must make progress.
+//! Half of the seeds end with a fault that stays, while the other nodes must make progress.
 //!
 //! A finding is a violation of any check. The first finding ends the run.
 
@@ -112,7 +112,7 @@ async fn simulate(plan: Plan) -> Result<()> {
     }
 
     let end = now() + cluster.plan.duration;
-    let has_ending = cluster.plan.seed.choose("ending", &[true, false, false]);
+    let has_ending = cluster.plan.seed.choose("ending", &[true, false]);
     let steps_max = STEPS_MAX - if has_ending { ENDING_STEPS } else { 0 };
     while now() < end && kernel::with(|kernel| kernel.steps) < steps_max {
         round(cluster).await?;

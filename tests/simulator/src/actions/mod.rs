@@ -97,7 +97,10 @@ pub const OPENINGS: &[Action] = actions![retries: restart_stalled_leader];
 pub const ABSENCES: &[Action] = actions![absence: long_absence];
 
 /// The procedures with which a part of the seeds end.
-pub const ENDINGS: &[Action] = actions![outages: outage, outage, outage, stalled_leader];
+pub const ENDINGS: &[Action] = actions![outages:
+    outage, outage, outage, stalled_leader;
+    replication: lagging_follower, lagging_follower,
+];
 
 /// Returns random actions. A seed disables some actions and prefers others, so that rare
 /// combinations are common in some runs.

@@ -110,15 +110,7 @@ async fn write_and_hand_over(client: &Client, index: i32) -> Result<()> {
         old_leader.write(index, 1).await?;
     }
 
-    info!("moving the leader of {PROBE_TOPIC}-{index} from {leader} to {successor}");
-    let partition = TopicPartition::new(PROBE_TOPIC, index);
-    let mut replicas = state.replicas.clone();
-    replicas.sort_by_key(|id| *id != successor);
-    let change = (partition.clone(), state.replicas.clone(), Some(replicas));
-    any_result(client.reassign_if(&[change]).await?)?;
-    client
-        .elect_leaders(Election::Preferred, Some(&[partition]))
-        .await?;
+    hand_over(client, index, &state, successor).await?;
 
     let mut new_leader = Probe::new(successor);
     for _ in 0..2 {
@@ -128,32 +120,57 @@ async fn write_and_hand_over(client: &Client, index: i32) -> Result<()> {
     Ok(())
 }
 
+/// Makes `successor` the preferred leader of a partition, and requests its election.
+async fn hand_over(client: &Client, index: i32, state: &Partition, successor: i32) -> Result<()> {
+    let leader = state.leader;
+    info!("moving the leader of {PROBE_TOPIC}-{index} from {leader} to {successor}");
+    let partition = TopicPartition::new(PROBE_TOPIC, index);
+    let mut replicas = state.replicas.clone();
+    replicas.sort_by_key(|id| *id != successor);
+    let change = (partition.clone(), state.replicas.clone(), Some(replicas));
+    any_result(client.reassign_if(&[change]).await?)?;
+    client
+        .elect_leaders(Election::Preferred, Some(&[partition]))
+        .await?;
+    Ok(())
+}
+
 /// Cuts a follower off from its leader. It must leave the ISR, and return afterwards, within the
 /// times that follow from `replica.lag.time.max.ms`.
 pub async fn lagging_follower(cluster: &Cluster) -> Result<()> {
     let index = fastrand::i32(0..cluster.plan.brokers as i32);
-    let state = state_of(index)?;
-    let follower = any_follower_in_sync(&state)?;
-    let rule = cut_replication(cluster, &[state.leader, follower]);
+    let mut state = state_of(index)?;
+    let mut follower = any_follower_in_sync(&state)?;
+    let cut = LinkRules::add(vec![cut_replication(cluster, &[state.leader, follower])]);
+
+    // If the two brokers swap their roles, the new leader never receives a fetch of its follower.
+    if !one_in(3) {
+        let client = connect().await?;
+        hand_over(&client, index, &state, follower).await?;
+        sleep(POLL_INTERVAL).await;
+
+        let swapped = state_of(index)?;
+        ensure!(swapped.leader == follower, "the follower was not elected");
+        follower = state.leader;
+        state = swapped;
+    }
 
     // A follower that has the whole log does not lag. The second batch cannot be part of a
     // response that was in transit.
     let mut result = Ok(());
-    let lag = async {
-        let mut leader = Probe::new(state.leader);
-        for _ in 0..2 {
-            sleep(POLL_INTERVAL).await;
-            result = leader.write(index, 1).await;
-        }
+    let mut leader = Probe::new(state.leader);
+    for _ in 0..2 {
+        sleep(POLL_INTERVAL).await;
+        result = leader.write(index, 1).await;
+    }
 
-        // The leader checks its followers twice within the time of the setting.
-        if result.is_ok() {
-            let limit = cluster.plan.replica_lag_max() * 3 / 2 + ISR_CHANGE_MAX;
-            await_isr(index, &state, limit, |isr| !isr.contains(&follower)).await;
-        }
-    };
-    with_rules(vec![rule], lag).await;
+    // The leader checks its followers twice within the time of the setting.
+    if result.is_ok() {
+        let limit = cluster.plan.replica_lag_max() * 3 / 2 + ISR_CHANGE_MAX;
+        await_isr(index, &state, limit, |isr| !isr.contains(&follower)).await;
+    }
 
+    drop(cut);
     await_isr(index, &state, ISR_CHANGE_MAX, |isr| isr.contains(&follower)).await;
     result
 }
