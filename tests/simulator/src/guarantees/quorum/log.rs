@@ -256,6 +256,7 @@ pub fn fetch_sent(
 
 /// Checks a successful response to a Fetch request against the log of the leader.
 pub fn fetch_served(
+    world: &World<'_>,
     history: &History,
     replica: &mut Replica,
     exchange: &Exchange,
@@ -281,6 +282,9 @@ pub fn fetch_served(
             "the response to {request} has {last}, which the leader of epoch {epoch} never had"
         );
         replica.announced_end = replica.announced_end.max(last.header.next_offset());
+
+        let served_end = Position::after(last).max(*replica.served_ends.latest());
+        replica.served_ends.set(world.now, served_end);
     }
 
     // A snapshot replaces the whole log of the follower.
@@ -297,9 +301,9 @@ pub fn fetch_served(
     };
 
     // A request may be ahead of the log, which can grow before the response is written.
-    let mut ends = replica.positions.since(exchange.received_at);
-    let was_ahead =
-        diverging.epoch == epoch && position > diverging && ends.any(|end| *end == diverging);
+    let was_ahead = diverging.epoch == epoch
+        && position > diverging
+        && may_be_log_end(history, replica, exchange, diverging);
 
     // A leader forgets where an epoch has ended when it deletes that part of its log. The follower
     // then truncates to the log start offset, and gets a snapshot with its next request.
@@ -318,4 +322,27 @@ pub fn fetch_served(
          leader's log has {common}, and starts at {log_start}"
     );
     Ok(())
+}
+
+/// Returns whether a leader may have read `end` as the end of its log while it handled a request.
+fn may_be_log_end(
+    history: &History,
+    replica: &Replica,
+    exchange: &Exchange,
+    end: Position,
+) -> bool {
+    let received_at = exchange.received_at;
+    if replica.positions.since(received_at).any(|it| *it == end) {
+        return true;
+    }
+
+    // The leader advances its log end offset after the write, so the file can be one batch ahead
+    // while the writing thread is delayed. A batch that the leader has served is past that point.
+    let written = *replica.positions.before(received_at);
+    let term = history.terms.get(&written.epoch);
+    let last_batch = term.and_then(|term| term.checksums.range(..written.end_offset).next_back());
+
+    written.epoch == end.epoch
+        && last_batch.is_some_and(|(base_offset, _)| *base_offset == end.end_offset)
+        && *replica.served_ends.before(received_at) <= end
 }

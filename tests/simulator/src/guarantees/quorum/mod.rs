@@ -111,7 +111,7 @@ impl Check for Raft {
 
         for fetched in &exchange.fetched {
             if fetched.response.error_code == 0 {
-                log::fetch_served(&self.history, replica, exchange, fetched)?;
+                log::fetch_served(world, &self.history, replica, exchange, fetched)?;
                 self.leaderships
                     .fetch_served(world, &self.history, request, fetched)?;
             }

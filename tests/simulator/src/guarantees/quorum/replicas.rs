@@ -20,6 +20,8 @@ pub struct Replica {
     pub states: Timeline<QuorumState>,
     /// The end of the log in the page cache.
     pub positions: Timeline<Position>,
+    /// The greatest position up to which this node has sent records as a leader.
+    pub served_ends: Timeline<Position>,
     /// The offset up to which this node has shown its log to other nodes, since it last lost power.
     /// It may remove the later batches, such as those of a failed write.
     pub announced_end: i64,
@@ -81,6 +83,7 @@ impl Replicas {
             disk_identity,
             states: Timeline::default(),
             positions: Timeline::default(),
+            served_ends: Timeline::default(),
             announced_end: 0,
         };
 
