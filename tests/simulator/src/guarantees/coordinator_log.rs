@@ -4,6 +4,9 @@
 //! points to the one before it in that leader's log, so the versions of a key form a tree: a branch
 //! ends where a later leader truncates it. A coordinator computes each batch from the log before
 //! it. Each step in the tree must therefore be legal, whether or not it is ever committed.
+//!
+//! The exception is a log that has lost batches before its end. The versions still contain their
+//! records, but a coordinator that loads the log does not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -86,6 +89,11 @@ pub struct CoordinatorLog<S: State> {
     batches: BTreeMap<Position, Appended<S>>,
     /// The versions on all branches, in the order of their appends.
     versions: BTreeMap<S::Key, Vec<Arc<Version<S>>>>,
+
+    /// The batches without records that any replica has had.
+    empty_batches: BTreeSet<Position>,
+    /// The partitions in which a repair has replaced lost records by empty batches.
+    lossy_partitions: BTreeSet<i32>,
 }
 
 impl<S: State> Default for CoordinatorLog<S> {
@@ -93,6 +101,8 @@ impl<S: State> Default for CoordinatorLog<S> {
         Self {
             batches: BTreeMap::new(),
             versions: BTreeMap::new(),
+            empty_batches: BTreeSet::new(),
+            lossy_partitions: BTreeSet::new(),
         }
     }
 }
@@ -107,6 +117,7 @@ impl<S: State> CoordinatorLog<S> {
         }
 
         for batch in change.added.iter().chain(&change.after_damage) {
+            self.detect_dropped_records(world, change, batch);
             let known = self.batches.get_mut(&Position::after(log, batch));
 
             // A leader uses the offsets of a failed append again. A compaction also changes the
@@ -123,6 +134,37 @@ impl<S: State> CoordinatorLog<S> {
             }
         }
         Ok(steps)
+    }
+
+    /// Marks the partition as lossy if `batch` replaces records that a repair has dropped.
+    fn detect_dropped_records(&mut self, world: &World<'_>, change: &LogChange, batch: &Batch) {
+        let log = &change.log;
+        let position = Position::after(log, batch);
+
+        // Only the first copy counts, because the other replicas fetch it.
+        if batch.header.record_count > 0 || !self.empty_batches.insert(position) {
+            return;
+        }
+
+        // A compaction also leaves empty batches, but removes their originals in the same step.
+        let mut removed = change.removed.iter();
+        let is_compacted = removed.any(|old| Position::after(log, old) == position);
+        if !is_compacted && world.loss(log.node).is_some() {
+            self.lossy_partitions.insert(log.partition);
+        }
+    }
+
+    /// Returns whether the versions may contain records that the log of a node has lost.
+    fn may_lack_records(&self, world: &World<'_>, node: i32, partition: i32) -> bool {
+        self.lossy_partitions.contains(&partition) || may_lack_committed_records(world, node)
+    }
+
+    /// Returns the result of the check of a write to `log`, unless the coordinator may have
+    /// computed that write from another state than the previous version.
+    pub fn judge_write(&self, world: &World<'_>, log: &Log, result: Result<()>) -> Result<()> {
+        let is_unknown = self.may_lack_records(world, log.node, log.partition);
+        let passes = result.is_ok() || CHECK_IS_OMITTED_AFTER_LOSS.excuses(is_unknown);
+        if passes { Ok(()) } else { result }
     }
 
     fn append(&mut self, world: &World<'_>, log: &Log, batch: &Batch) -> Result<Vec<Step<S>>> {
@@ -183,7 +225,7 @@ impl<S: State> CoordinatorLog<S> {
 
     /// Returns the latest versions of the server of an exchange. Returns `None` unless that node
     /// has led the partition all the time, because a former leader may act on any earlier state.
-    /// Also returns `None` if its log may be damaged, or may lack committed records.
+    /// Also returns `None` if its log may be damaged, or may lack records of the versions.
     pub fn heads(
         &self,
         world: &World<'_>,
@@ -202,7 +244,7 @@ impl<S: State> CoordinatorLog<S> {
 
         let is_copy = |log: &Log| log.partition == partition && log.topic == S::TOPIC;
         let is_unknown =
-            has_damage(world, node, is_copy) || may_lack_committed_records(world, node);
+            has_damage(world, node, is_copy) || self.may_lack_records(world, node, partition);
         if CHECK_IS_OMITTED_AFTER_LOSS.excuses(is_unknown) {
             return None;
         }

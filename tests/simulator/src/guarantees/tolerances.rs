@@ -28,8 +28,10 @@ super::rows! {
     LOSS_IN_UNCLEAN_ELECTION,
     /// The checks of groups and of retention derive the state of a node from its files, which a
     /// loss may have changed. Until the repair, they omit the comparisons that need this state, and
-    /// assume that such an ISR member has stored each batch. This is a limit of the simulator, and
-    /// has no basis in Apache Kafka. Counts omissions and assumptions.
+    /// assume that such an ISR member has stored each batch. The states of share and streams groups
+    /// remain unknown after a blackout, or after a repair has dropped records of their coordinator.
+    /// This is a limit of the simulator, and has no basis in Apache Kafka. Counts omissions and
+    /// assumptions.
     CHECK_IS_OMITTED_AFTER_LOSS,
     /// A power loss of all replicas loses committed records that one of them had not synced.
     /// KIP-966 (motivation) tolerates only `min.insync.replicas` - 1 such shutdowns.

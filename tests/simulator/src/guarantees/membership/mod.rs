@@ -68,7 +68,9 @@ impl Check for Membership {
             debug!("group {id} at {:?}: {:?}", version.position, version.state);
             let is_deleted = version.state.epoch == 0;
             if !is_deleted {
-                self.check_write(world, change.log.node, &id, &version)
+                let result = self.check_write(world, change.log.node, &id, &version);
+                self.log
+                    .judge_write(world, &change.log, result)
                     .with_context(|| format!("{} changes group {id}", change.log))?;
             }
         }

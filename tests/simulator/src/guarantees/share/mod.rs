@@ -106,15 +106,15 @@ impl Check for ShareGroups {
 
         for (key, version) in self.states.follow(world, change)? {
             debug!("{key:?} at {:?}: {:?}", version.position, version.state);
-            let context = || format!("{log} changes {key:?}");
 
-            states::check_write(world, &key, &version).with_context(context)?;
+            let mut result = states::check_write(world, &key, &version);
             if key.0 == GROUP && version.state.exists() {
                 let partition = partition(&mut self.partitions, key.1);
-                partition
-                    .check_stored(world, &version)
-                    .with_context(context)?;
+                result = result.and(partition.check_stored(world, &version));
             }
+            self.states
+                .judge_write(world, log, result)
+                .with_context(|| format!("{log} changes {key:?}"))?;
         }
         Ok(())
     }
