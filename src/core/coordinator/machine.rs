@@ -134,6 +134,12 @@ pub trait Machine: Sized + Send + 'static {
         now: Now,
     ) -> Outcome<Self>;
 
+    /// Executes the oldest deferred request whose wait has ended, if there is one. The loop calls
+    /// this before it passes a new command to the machine, which preserves the order of arrival.
+    fn run_ready(&mut self, _now: Now) -> Option<Outcome<Self>> {
+        None
+    }
+
     /// Returns whether the request may wait without a time limit, for example for other members.
     fn may_wait_indefinitely(_: &Self::Command) -> bool {
         false

@@ -473,11 +473,16 @@ impl Machine for GroupShard {
         [classic_ms, modern_ms].into_iter().flatten().min()
     }
 
+    fn run_ready(&mut self, now: Now) -> Option<Outcome<Self>> {
+        let (command, token) = self.ready.pop_front()?;
+        Some(self.handle(command, token, now))
+    }
+
     /// Executes a queued command if there is one, otherwise an expired timer of a classic group,
     /// otherwise one of a modern group.
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>> {
-        if let Some((command, token)) = self.ready.pop_front() {
-            return Some(self.handle(command, token, now));
+        if let Some(outcome) = self.run_ready(now) {
+            return Some(outcome);
         }
 
         if let Some((key, action)) = self.timers.pop_due(now.uptime_ms) {

@@ -355,6 +355,10 @@ impl Machine for ShareStateShard {
     /// Executes the next queued request. The shard has no real timers: it uses a deadline that is
     /// already due to give each queued request an outcome of its own.
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>> {
+        self.run_ready(now)
+    }
+
+    fn run_ready(&mut self, now: Now) -> Option<Outcome<Self>> {
         let (command, token) = self.ready.pop_front()?;
         Some(self.handle_partition(command, token, now))
     }

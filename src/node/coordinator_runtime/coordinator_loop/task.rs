@@ -263,6 +263,11 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             "an exclusive command must wait until all earlier records are committed"
         );
 
+        // The deferred commands may write records, which an exclusive command must not overlap.
+        if !is_exclusive {
+            self.run_ready_commands();
+        }
+
         match queued {
             Queued::Command {
                 command,
@@ -282,6 +287,15 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
         if is_exclusive {
             self.begin_exclusive_write();
+        }
+    }
+
+    /// Runs the deferred commands whose wait has ended, so that a new command cannot overtake them.
+    /// Otherwise, an old heartbeat could run after its retry, and release partitions that the
+    /// member has received in the meantime.
+    fn run_ready_commands(&mut self) {
+        while let Some(outcome) = self.machine.run_ready(self.now()) {
+            self.apply_outcome(outcome);
         }
     }
 

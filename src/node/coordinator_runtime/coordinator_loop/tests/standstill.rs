@@ -175,6 +175,31 @@ async fn requests_behind_a_slow_record_time_out_but_take_effect() {
     assert_eq!(members(&shard).await, both);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_request_does_not_overtake_a_deferred_one() {
+    let log = MemoryLog::default();
+    let shard = loaded(&log).await;
+    let topics = Topics::new(1, [topic()]);
+    shard.submit(Command::SetTopics(Arc::new(topics))).await;
+
+    let Command::ConsumerHeartbeat(mut leave) = beat("b") else {
+        panic!("not a heartbeat")
+    };
+    leave.member_epoch = -1;
+
+    // The machine defers the join of b. The fetch keeps the leave in the queue of the loop.
+    log.set(|inner| inner.is_lagging = true);
+    let first = shard.submit(beat("a"));
+    let join = shard.submit(beat("b"));
+    let fetch = shard.submit(stable_fetch("h"));
+    let leave = shard.submit(Command::ConsumerHeartbeat(leave));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    log.set(|inner| inner.is_lagging = false);
+    tokio::join!(first, join, fetch, leave);
+    assert_eq!(members(&shard).await, BTreeSet::from(["a".to_owned()]));
+}
+
 fn topic() -> Topic {
     Topic {
         id: Uuid::from_u128(1),
