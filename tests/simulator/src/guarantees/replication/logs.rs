@@ -239,10 +239,16 @@ impl History {
         let is_eligible = eligible_replicas(world.metadata.image(), state).contains(&log.node);
         let loses_committed_records =
             self.is_committed(&first.header) && !self.has_committed_log(world, log.node);
-        // After a power loss, a log can end before its start offset, and is then emptied.
+
+        // After a power loss, a log can end before its start offset, and is then emptied. The power
+        // loss, not this removal, has destroyed the committed records from that offset on.
         let volume = &world.kernel.volumes[log.id.0];
         let start = checkpointed_log_start(volume, &format!("{}-{}", log.topic, log.partition));
-        let are_all_deleted = start >= Some(self.committed_end());
+        let removed = change.removed.iter().map(|batch| &batch.header);
+        let are_all_deleted = removed
+            .filter(|header| self.is_committed(header))
+            .all(|header| start >= Some(header.next_offset()));
+
         let has_damaged_files = world.loss(log.node) == Some(Loss::Files);
         require!(
             ELIGIBLE_REPLICAS_ARE_COMPLETE,
