@@ -216,7 +216,8 @@ super::rows! {
     /// An idempotent producer that follows the protocol gets no error that ends it. KIP-360.
     PRODUCER_GETS_NO_FATAL_ERROR,
     /// Each replica has the producer state that follows from its log, also after a restart or a
-    /// truncation. KIP-98, KIP-664.
+    /// truncation. Batches below the log start offset need not keep a transaction open. KIP-98,
+    /// KIP-664.
     PRODUCER_STATE_MATCHES_LOG,
     /// No two producers get the same id and epoch, and each id is from a committed block. KIP-98,
     /// KIP-730.

@@ -23,6 +23,9 @@ use crate::observer::{Batch, Cause, Exchange, Log, LogChange, World};
 /// Numbers the entries of all partitions in the order of their appends.
 pub type EntryId = usize;
 
+/// The start offset that DescribeProducers reports for a producer without an open transaction.
+const NO_TRANSACTION: i64 = -1;
+
 /// A batch as its leader has appended it.
 pub struct Entry {
     pub id: EntryId,
@@ -89,6 +92,8 @@ pub struct History {
     damaged_at: BTreeMap<i32, Duration>,
     /// The last time at which a node has lost the page cache of a volume, as in a power loss.
     remounted_at: BTreeMap<i32, Duration>,
+    /// The highest log start offset of each partition in a Fetch response.
+    log_starts: BTreeMap<TopicIdPartition, i64>,
 }
 
 impl Index<EntryId> for History {
@@ -149,6 +154,13 @@ impl History {
         let logs = world.logs.iter().filter(|log| log.id.0 == volume);
         self.remounted_at
             .extend(logs.map(|log| (log.node, world.now)));
+    }
+
+    pub fn record_log_starts(&mut self, exchange: &Exchange) {
+        for fetched in &exchange.fetched {
+            let start = self.log_starts.entry(fetched.id).or_default();
+            *start = fetched.response.log_start_offset.max(*start);
+        }
     }
 
     pub fn has_lost_power_since(&self, node: i32, time: Duration) -> bool {
@@ -266,6 +278,46 @@ impl History {
             .find(|entry| entry.header.producer_id == producer_id)
     }
 
+    /// Returns the highest log start offset that a replica may have had. Its segments can still
+    /// contain earlier batches.
+    pub fn log_start_max(&self, world: &World<'_>, log: &Log) -> i64 {
+        // A replica moves the start of its first leader epoch with its log start offset, before any
+        // response shows it. On a full disk, only the responses do.
+        let fetched = log.partition_id().and_then(|id| self.log_starts.get(&id));
+        let highest = first_epoch_start(world, log).max(fetched.copied());
+        highest.unwrap_or(0)
+    }
+
+    /// Returns the offsets that a replica may have as the start of a producer's open transaction,
+    /// after the `last` batch of that producer.
+    ///
+    /// A replica that rebuilds its producer state may ignore the batches below its log start offset
+    /// (`ProducerStateManager.truncateAndReload` in Apache Kafka). The transaction then starts with
+    /// its next batch. Without one, the result includes `NO_TRANSACTION`.
+    pub fn transaction_starts(&self, world: &World<'_>, log: &Log, last: &Entry) -> Vec<i64> {
+        let mut starts = vec![NO_TRANSACTION];
+        let Some(&first) = last.open_transactions.get(&last.header.producer_id) else {
+            return starts;
+        };
+
+        let log_start = self.log_start_max(world, log);
+        let newest_first = self.producer_path(last).take_while(|it| it.id >= first);
+        for entry in newest_first.filter(|it| it.header.is_transactional()) {
+            // The transaction cannot start after a batch that is not deleted.
+            if entry.header.last_offset() >= log_start {
+                starts.clear();
+            }
+            starts.push(entry.header.base_offset);
+        }
+        starts
+    }
+
+    /// Returns whether a replica must have an open transaction after a producer's `last` batch.
+    pub fn must_be_in_transaction(&self, world: &World<'_>, log: &Log, last: &Entry) -> bool {
+        let starts = self.transaction_starts(world, log, last);
+        !starts.contains(&NO_TRANSACTION)
+    }
+
     pub fn is_on_path(&self, tip: &Entry, entry: &Entry) -> bool {
         let offset = entry.header.base_offset;
         let found = self.path(tip).find(|it| it.header.base_offset <= offset);
@@ -313,6 +365,13 @@ fn last_state_in_epoch<'a>(
 fn state_in(image: &Image, partition: TopicIdPartition) -> Option<&Partition> {
     let topic = image.topics.by_id(partition.topic_id)?;
     topic.partitions.get(&partition.partition).map(Arc::as_ref)
+}
+
+/// Returns the start offset of the first entry in the `leader-epoch-checkpoint` of a log.
+fn first_epoch_start(world: &World<'_>, log: &Log) -> Option<i64> {
+    let text = str::from_utf8(log.file(world.kernel, "leader-epoch-checkpoint")?).ok()?;
+    let (_epoch, start) = text.lines().find_map(|line| line.split_once(' '))?;
+    start.parse().ok()
 }
 
 /// Returns the copy of an entry in a log, which a compaction may have rewritten.

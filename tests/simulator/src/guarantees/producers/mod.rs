@@ -115,6 +115,7 @@ impl Check for Producers {
     }
 
     fn response_sent(&mut self, world: &World<'_>, exchange: &Exchange) -> Result<()> {
+        self.history.record_log_starts(exchange);
         self.sequences.record_clock(world, exchange.server);
         let result = self.check_response(world, exchange);
         if result.is_ok() {

@@ -124,7 +124,7 @@ impl Sequences {
 
         if let Some(previous) = entry.previous_of_producer.map(|id| &history[id]) {
             if self.remembers(log, previous) {
-                self.check_successor(history, log, previous, entry)?;
+                self.check_successor(world, history, log, previous, entry)?;
             } else {
                 self.record_fresh_start(log, previous, entry);
             }
@@ -164,6 +164,7 @@ impl Sequences {
     /// Checks a batch against the previous ones of its producer.
     fn check_successor(
         &self,
+        world: &World<'_>,
         history: &History,
         log: &Log,
         previous: &Entry,
@@ -192,8 +193,7 @@ impl Sequences {
             );
             require!(
                 DATA_NEEDS_TRANSACTION,
-                header.is_transactional()
-                    || !entry.open_transactions.contains_key(&header.producer_id),
+                header.is_transactional() || !history.must_be_in_transaction(world, log, previous),
                 "{log} has appended {entry} outside of the producer's open transaction"
             );
         }
@@ -325,11 +325,12 @@ impl Sequences {
         };
 
         // The verification of a transaction has its own reasons to refuse a batch.
-        let is_open = last.open_transactions.contains_key(&header.producer_id);
         let needs_no_verification = if header.is_transactional() {
-            is_open && last.header.producer_epoch == header.producer_epoch && !is_out_of_order
+            history.must_be_in_transaction(world, log, last)
+                && last.header.producer_epoch == header.producer_epoch
+                && !is_out_of_order
         } else {
-            !is_open
+            !last.open_transactions.contains_key(&header.producer_id)
         };
         let expected = self.next_sequence(history, log, last, header.producer_epoch);
         require!(
@@ -386,7 +387,8 @@ impl Sequences {
             for result in topic.partitions.iter().filter(|it| it.error_code == 0) {
                 let partition = partition_by_name(world, &topic.name, result.partition_index);
                 if let Some(log) = partition.and_then(|id| served_log(world, node, id)) {
-                    self.check_producers(history, exchange, log, &result.active_producers)?;
+                    let described = &result.active_producers;
+                    self.check_producers(world, history, exchange, log, described)?;
                 }
             }
         }
@@ -395,6 +397,7 @@ impl Sequences {
 
     fn check_producers(
         &self,
+        world: &World<'_>,
         history: &History,
         exchange: &Exchange,
         log: &Log,
@@ -420,11 +423,10 @@ impl Sequences {
             let first = tip.open_transactions.get(&id).map(|first| &history[*first]);
 
             // A producer with an open transaction does not expire.
-            let must_know = match first {
-                Some(first) => copy_in(log, first).is_some(),
-                None => self.remembers(log, last),
-            };
-            let is_active = first.is_some() || last.header.max_timestamp > self.expired_until_ms;
+            let is_open = history.must_be_in_transaction(world, log, last);
+            let must_know = first.is_none_or(|first| copy_in(log, first).is_some())
+                && (is_open || self.remembers(log, last));
+            let is_active = is_open || last.header.max_timestamp > self.expired_until_ms;
             if !(must_know || (has_all_producers && is_active)) {
                 continue;
             }
@@ -432,11 +434,11 @@ impl Sequences {
             let epoch = last.header.producer_epoch;
             let next_sequence = self.next_sequence(history, log, last, epoch);
             let coordinator_epoch = self.coordinator_epoch(history, log, last);
-            let first_offset = first.map_or(-1, |first| first.header.base_offset);
+            let starts = history.transaction_starts(world, log, last);
             let found = described.iter().find(|state| state.producer_id.0 == id);
             let matches = found.is_some_and(|found| {
                 found.producer_epoch == i32::from(epoch)
-                    && found.current_txn_start_offset == first_offset
+                    && starts.contains(&found.current_txn_start_offset)
                     && coordinator_epoch.is_none_or(|epoch| epoch == found.coordinator_epoch)
                     && (is_internal_topic(&log.topic)
                         || next_sequence.is_none_or(|next| next == after(found.last_sequence)))
@@ -445,7 +447,7 @@ impl Sequences {
                 PRODUCER_STATE_MATCHES_LOG,
                 matches,
                 "{log} reports {found:?} after {last}, with the coordinator epoch \
-                 {coordinator_epoch:?} and the transaction start {first_offset}"
+                 {coordinator_epoch:?} and a transaction start in {starts:?}"
             );
         }
         Ok(())

@@ -248,9 +248,11 @@ pub fn check_list_offsets(world: &World<'_>, history: &History, exchange: &Excha
                 && let Some(log) = partition.and_then(|id| served_log(world, node, id))
                 && let Some(tip) = history.tip(log)
             {
+                // The LSO passes the start of an open transaction if the log start offset does.
+                let stable = history.log_start_max(world, log)..result.offset;
                 let mut open = tip.open_transactions.values().map(|id| &history[*id]);
                 let passed = open.find(|first| {
-                    first.header.base_offset < result.offset
+                    stable.contains(&first.header.base_offset)
                         && history.is_settled(exchange, first)
                         && copy_in(log, first).is_some()
                 });

@@ -323,7 +323,11 @@ impl Transactions {
         let is_bumped = prepared
             .is_some_and(|(_, it)| it.value.client_transaction_version >= EPOCH_BUMP_VERSION);
         let open = marker.parent.map(|id| &history[id].open_transactions);
-        if is_bumped && let Some(first) = open.and_then(|open| open.get(&producer.0)) {
+        if is_bumped
+            && let Some(first) = open.and_then(|open| open.get(&producer.0))
+            && let Some(previous) = marker.previous_of_producer
+            && history.must_be_in_transaction(world, log, &history[previous])
+        {
             let first = &history[*first];
             require!(
                 LATE_MARKER_IS_REFUSED,
