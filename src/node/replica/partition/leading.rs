@@ -118,6 +118,7 @@ impl Partition {
     /// Undoes [`Self::retain_tombstones`], by setting a time that has always passed.
     pub(super) fn release_tombstones(&self) {
         self.log.load().retain_tombstones_until(i64::MIN);
+        self.repair.catch_up_reads.clear();
     }
 
     /// Reports changes after the read with this `result` to `watcher`, so that the follower's fetch

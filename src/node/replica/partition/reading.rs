@@ -125,7 +125,7 @@ impl Partition {
             // A `read_committed` consumer relies on the transaction index, so this path verifies
             // the index before it returns the aborted transactions.
             ReadBound::LastStable => Ok(self.repair.verified_aborts.read(log, &options)?),
-            ReadBound::LogEnd => read_for_replica(log, options, request.leader_only),
+            ReadBound::LogEnd => read_for_replica(self, log, options, request.leader_only),
         }
     }
 
@@ -181,6 +181,7 @@ impl Partition {
 /// Reads for a follower or a repair. Committed batches are verified, because the other replica
 /// cannot detect a corrupt offset, and may be replacing an intact batch.
 fn read_for_replica(
+    partition: &Partition,
     log: &Log,
     options: ReadOptions<'_>,
     is_follower: bool,
@@ -194,6 +195,14 @@ fn read_for_replica(
         return Ok(unverified);
     }
 
+    // While a repair replaces the log, a follower could receive a value from the old segments, and
+    // then miss its tombstone in the new ones.
+    let catch_up_reads = &partition.repair.catch_up_reads;
+    let read_guard = catch_up_reads.try_start();
+    if is_follower && read_guard.is_none() {
+        return Ok(log.empty_result(&options));
+    }
+
     let result = log.read(&ReadOptions {
         verify: true,
         ..options
@@ -203,6 +212,7 @@ fn read_for_replica(
     // one. A repair compares the epochs itself.
     if is_follower && let Some(slice) = &result.slice {
         log.correct_damaged_epochs(slice, options.blocking)?;
+        catch_up_reads.record(partition.cluster.wall_ms());
     }
     Ok(result)
 }

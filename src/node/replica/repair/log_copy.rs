@@ -5,15 +5,58 @@
 //! complete, and keeps the records that are appended meanwhile.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Instant;
 
 use ottla_storage::ReadError;
 use ottla_storage::batch_iter::DamagedRange;
 use ottla_storage::cleaner::CleanError;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use super::latest_values::LatestValues;
 use super::round::{Round, Stop};
 use super::sources::{Batches, Found, Response, Source, split_valid_batch};
+use crate::replication::TOMBSTONES_RETAINED_MS;
+
+/// Reads of committed records by followers, which are therefore catching up. Such a follower relies
+/// on the later tombstones and markers of its leader (decision 26), but a copy may lack them.
+///
+/// The retention for the cleaner cannot protect it, because that starts only after the read.
+#[derive(Default)]
+pub(crate) struct CatchUpReads {
+    /// Shared by the reads, and exclusive while a copy replaces the segments.
+    lock: RwLock<()>,
+    /// Wall-clock time until which a follower may rely on the current segments.
+    relied_on_until_ms: AtomicI64,
+}
+
+impl CatchUpReads {
+    /// Returns `None` while a copy replaces the segments.
+    pub fn try_start(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.lock.try_read()
+    }
+
+    /// Records a read that has returned records. Call it before dropping the guard of that read.
+    pub fn record(&self, now_ms: i64) {
+        let until_ms = now_ms + TOMBSTONES_RETAINED_MS;
+        self.relied_on_until_ms.store(until_ms, Ordering::Release);
+    }
+
+    /// Forgets the recorded reads, because no follower relies on them any longer.
+    pub fn clear(&self) {
+        self.relied_on_until_ms.store(i64::MIN, Ordering::Release);
+    }
+
+    /// Prevents further reads until the guard is dropped. Fails if a follower relies on an earlier
+    /// one, which ends with a leader change. Blocks.
+    fn pause(&self, now_ms: i64) -> Result<RwLockWriteGuard<'_, ()>, Stop> {
+        let guard = self.lock.write();
+        if now_ms < self.relied_on_until_ms.load(Ordering::Acquire) {
+            return Err(Stop::Leading);
+        }
+        Ok(guard)
+    }
+}
 
 /// The part of its log that a source has sent.
 #[derive(PartialEq)]
@@ -48,7 +91,8 @@ impl Round<'_> {
         log.disk().check_free_space(log.size_bytes())?;
         let survey = self.survey_log(source)?;
         log.disk().check_free_space(survey.bytes)?;
-        self.check_no_retained_tombstones()?;
+        // Hand over before the second download if the swap is already impossible.
+        drop(self.catch_up_reads.pause(self.now_ms)?);
 
         let end = survey.end_offset;
         let start_time = Instant::now();
@@ -76,9 +120,10 @@ impl Round<'_> {
 
         let offsets = rewrite.offsets();
         self.append_intact(&mut rewrite, end..offsets.end, &Range::default())?;
-        self.check_no_retained_tombstones()?;
+        let paused_reads = self.catch_up_reads.pause(self.now_ms)?;
         let is_compacted_differently = true;
         let segments = rewrite.finish(is_compacted_differently)?;
+        drop(paused_reads);
 
         tracing::info!(
             partition = %log.topic_partition(),
@@ -87,16 +132,6 @@ impl Round<'_> {
             "replaced a damaged compacted log with that of another replica"
         );
         self.counts.record_rewrite(segments, &[]);
-        Ok(())
-    }
-
-    /// Fails if this replica leads, and retains tombstones and markers for a follower that is
-    /// catching up (decision 26). The source may have removed them. After a leader change, the
-    /// follower no longer relies on them.
-    fn check_no_retained_tombstones(&self) -> Result<(), Stop> {
-        if self.log.retains_tombstones(self.now_ms) {
-            return Err(Stop::Leading);
-        }
         Ok(())
     }
 

@@ -50,6 +50,7 @@ use tokio::time::Instant;
 use crate::replication::{Connect, Leader, OffsetQuery};
 use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
+use log_copy::CatchUpReads;
 use round::{AcceptedLoss, Outcome, Round, overlaps};
 pub(crate) use sources::Response;
 use sources::{Source, Sources, offsets_of};
@@ -162,6 +163,7 @@ pub(crate) struct RepairState {
 
     /// The offsets whose aborted transactions have been compared with the markers in the log.
     pub verified_aborts: VerifiedAborts,
+    pub catch_up_reads: CatchUpReads,
 }
 
 impl RepairState {
@@ -409,6 +411,7 @@ impl Partition {
                 fetch,
             },
             accepted,
+            catch_up_reads: &self.repair.catch_up_reads,
             counts: &self.cluster.repair_counts,
             now_ms: self.cluster.wall_ms(),
             outcome: Outcome::default(),

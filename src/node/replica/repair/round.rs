@@ -25,6 +25,7 @@ use ottla_storage::log::Rewrite;
 use ottla_storage::{Blocking, Log, StorageError};
 
 use super::RepairCounts;
+use super::log_copy::CatchUpReads;
 use super::sources::{Batches, Found, Local, Sources, offsets_of};
 
 /// Offsets that a round has left damaged, by reason.
@@ -68,6 +69,7 @@ pub(super) struct Round<'a> {
     pub log: &'a Log,
     pub sources: Sources<'a>,
     pub accepted: Vec<AcceptedLoss>,
+    pub catch_up_reads: &'a CatchUpReads,
     pub counts: &'a RepairCounts,
     pub now_ms: i64,
     pub outcome: Outcome,

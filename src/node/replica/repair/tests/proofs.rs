@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::{OnceLock, Weak};
 
 use bytes::Bytes;
 use ottla_base::ids::DIRECTORY_LOST;
@@ -13,6 +14,7 @@ use ottla_storage::disk::{Disk, DiskOp, Faults};
 use ottla_storage::names::FileKind;
 use ottla_storage::{Log, LogConfig, ReadBound, ReadOptions};
 
+use crate::ReadRequest;
 use crate::repair::tests::sim_tests::read;
 use crate::repair::*;
 use crate::test_node::{TOPIC_ID, TestNode, partition};
@@ -33,6 +35,31 @@ impl Faults for FreeBytes {
     fn free_and_total_bytes(&self) -> Option<(u64, u64)> {
         Some((self.0, 100 << 30))
     }
+}
+
+/// A disk on which a follower reads whenever a new segment is about to replace an old one.
+#[derive(Default)]
+struct ReadsDuringSwap {
+    leader: OnceLock<Weak<Partition>>,
+    received_bytes: Mutex<Vec<usize>>,
+}
+
+impl Faults for ReadsDuringSwap {
+    fn before(&self, op: DiskOp, path: &std::path::Path) -> std::io::Result<()> {
+        if matches!(op, DiskOp::Rename)
+            && path.to_string_lossy().ends_with(".log.cleaned")
+            && let Some(leader) = self.leader.get().and_then(Weak::upgrade)
+        {
+            self.received_bytes.lock().push(read_as_follower(&leader));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the size of the records that an empty follower receives.
+fn read_as_follower(leader: &Partition) -> usize {
+    let request = ReadRequest::new(ReadOptions::new(0, 1 << 20, ReadBound::LogEnd));
+    leader.read(&request).unwrap().records_bytes()
 }
 
 /// Returns a batch with one record for each key.
@@ -156,6 +183,15 @@ impl Pair {
             .repair_round(&state, &mut |_, offset| self.response_of_source(offset));
     }
 
+    /// Records that broker 0 has sent committed records to a follower.
+    fn record_catch_up_read(&self) {
+        let leader = self.nodes[0].partition(0);
+        leader
+            .repair
+            .catch_up_reads
+            .record(leader.cluster.wall_ms());
+    }
+
     /// Returns whether broker 0 asks the controller to remove it from the ISR.
     fn reports_lost_directory(&self) -> bool {
         let assignments = self.nodes[0].manager.pending_assignments();
@@ -256,7 +292,11 @@ fn one_intact_record_between_two_large_damaged_ranges_is_not_lost() {
 /// Returns compacted replicas. Broker 1 has removed offset 1, whose key is also at offset 8, and
 /// broker 0 has damage at the offsets 1 and 2.
 fn compacted_differently() -> Pair {
-    let pair = Pair::new("compact");
+    fill_differently(Pair::new("compact"))
+}
+
+/// Like [`compacted_differently`], for an existing pair with empty logs.
+fn fill_differently(pair: Pair) -> Pair {
     pair.append(0, 0..8);
     pair.append(1, (0..8).filter(|offset| *offset != 1));
     (0..2).for_each(|node| pair.append_batch(node, &keyed(8, [1])));
@@ -460,13 +500,13 @@ fn a_replica_outside_the_isr_copies_a_compacted_log_only_from_the_leader() {
 
 #[test]
 fn a_leader_that_retains_tombstones_hands_over_before_it_copies_a_log() {
-    // The retention starts during each request of the round in turn.
+    // A follower starts to catch up during each request of the round in turn.
     for first_request in 0..compacted_differently().repair() {
         let mut pair = compacted_differently();
         let mut requests = 0;
         pair.repair_with(|response| {
             if requests == first_request {
-                pair.log(0).retain_tombstones_until(i64::MAX);
+                pair.record_catch_up_read();
             }
             requests += 1;
             response
@@ -488,9 +528,40 @@ fn a_leader_that_retains_tombstones_hands_over_before_it_copies_a_log() {
 }
 
 #[test]
+fn the_first_read_of_a_follower_prevents_the_copy_on_its_leader() {
+    let mut pair = compacted_differently();
+    pair.nodes[0].lead_by(0);
+    let leader = pair.nodes[0].partition(0);
+
+    // The leader has not recorded the progress of this fetch yet.
+    assert!(read_as_follower(&leader) > 0);
+    pair.repair();
+    assert_eq!(pair.offsets(), [0]);
+    assert!(leader.repair.last_round.lock().needs_handover);
+}
+
+#[test]
+fn a_follower_receives_no_committed_records_while_a_copy_replaces_the_log() {
+    let disk = Arc::new(ReadsDuringSwap::default());
+    let mut pair = Pair::new("compact");
+    let image = pair.nodes[0].image.clone();
+    pair.nodes[0].restart_on(image, |path| Disk::with_faults(path, disk.clone()));
+
+    let mut pair = fill_differently(pair);
+    pair.nodes[0].lead_by(0);
+    let leader = pair.nodes[0].partition(0);
+    disk.leader.set(Arc::downgrade(&leader)).unwrap();
+
+    pair.repair();
+    assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8]);
+    assert_eq!(disk.received_bytes.lock().iter().max(), Some(&0));
+    assert!(read_as_follower(&leader) > 0);
+}
+
+#[test]
 fn a_former_leader_may_join_the_isr_if_its_copy_cannot_proceed() {
     let pair = compacted_differently();
-    pair.log(0).retain_tombstones_until(i64::MAX);
+    pair.record_catch_up_read();
     pair.repair();
     assert!(pair.is_incomplete(&[1]));
 
