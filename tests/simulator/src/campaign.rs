@@ -20,7 +20,9 @@ use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use crate::actions::{ABSENCES, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS, PROCEDURES};
+use crate::actions::{
+    ABSENCES, DIRECTED_LOSSES, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS, PROCEDURES,
+};
 use crate::guarantees::{GUARANTEES, TOLERANCES};
 use crate::report::Report;
 
@@ -282,7 +284,14 @@ impl Totals {
     /// Returns the names of the actions that have never completed.
     fn missing_actions(&self) -> Vec<&'static str> {
         [
-            FAULTS, FAILOVERS, ABSENCES, OPENINGS, LOSSES, OPERATIONS, PROCEDURES,
+            FAULTS,
+            FAILOVERS,
+            ABSENCES,
+            OPENINGS,
+            LOSSES,
+            DIRECTED_LOSSES,
+            OPERATIONS,
+            PROCEDURES,
         ]
         .into_iter()
         .flatten()
@@ -299,6 +308,7 @@ impl Totals {
             ("absences", ABSENCES),
             ("openings", OPENINGS),
             ("losses", LOSSES),
+            ("directed losses", DIRECTED_LOSSES),
             ("operations", OPERATIONS),
             ("procedures", PROCEDURES),
         ];

@@ -376,6 +376,11 @@ impl Plan {
         self.brokers > 1 && self.seed.0.is_multiple_of(5)
     }
 
+    /// Returns whether the rounds are followed by a loss that needs the copy of a compacted log.
+    pub fn has_directed_loss(&self) -> bool {
+        self.replication_factor > 1 && self.seed.0.is_multiple_of(11)
+    }
+
     /// Returns the settings that all nodes share.
     pub fn settings(&self) -> Vec<(&'static str, String)> {
         let mut settings: Vec<_> = SETTINGS

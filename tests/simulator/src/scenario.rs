@@ -26,8 +26,8 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::actions::{
-    ABSENCES, Action, ENDINGS, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS, PROCEDURES,
-    background_rules, choose, run_one,
+    ABSENCES, Action, DIRECTED_LOSSES, ENDINGS, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS,
+    PROCEDURES, background_rules, choose, run_one,
 };
 use crate::checks::limits::MayTake;
 use crate::checks::{durability, leaks, must, recovery, replicas};
@@ -119,6 +119,10 @@ async fn simulate(plan: Plan) -> Result<()> {
         load::ensure_stream(cluster).await;
         wait_up_to(5).await;
     }
+    // Later rounds could replace the repaired replica before the final checks compare it.
+    if cluster.plan.has_directed_loss() {
+        run_loss(cluster, any(DIRECTED_LOSSES)?.run(cluster), Vec::new()).await?;
+    }
     if has_ending {
         recovery::await_recovery(cluster).await;
         any(ENDINGS)?.run(cluster).await;
@@ -180,7 +184,9 @@ async fn round(cluster: &'static Cluster) -> Result<()> {
 
     match kind {
         // Without a second replica, nothing could repair a loss, so the round has only faults.
-        Loss if cluster.plan.replication_factor > 1 => run_loss(cluster, actions).await?,
+        Loss if cluster.plan.replication_factor > 1 => {
+            run_loss(cluster, run_one(cluster, LOSSES), actions).await?;
+        }
         Faults | Loss => {
             let _rules = background_rules(cluster.plan.seed)?;
             run_all(cluster, actions).await;
@@ -211,9 +217,13 @@ async fn run_failovers(cluster: &'static Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Destroys data in a healthy cluster, and waits for the repair. The other `actions` may run
+/// Runs a `loss` in a healthy cluster, and waits for the repair. The other `actions` may run
 /// meanwhile.
-async fn run_loss(cluster: &'static Cluster, mut actions: Vec<&Action>) -> Result<()> {
+async fn run_loss(
+    cluster: &'static Cluster,
+    loss: impl Future,
+    mut actions: Vec<&Action>,
+) -> Result<()> {
     recovery::await_recovery(cluster).await;
 
     // Other faults can shrink the ISR to the replica that then loses its data. Acknowledged records
@@ -231,7 +241,7 @@ async fn run_loss(cluster: &'static Cluster, mut actions: Vec<&Action>) -> Resul
     cluster.is_disturbed.set(!actions.is_empty());
     let loss = async {
         wait_for_start(10).await;
-        run_one(cluster, LOSSES).await;
+        loss.await;
     };
     tokio::join!(loss, run_all(cluster, actions));
 

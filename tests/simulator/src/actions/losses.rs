@@ -124,7 +124,7 @@ fn restorable_files(cluster: &Cluster, node: &Node) -> Result<Vec<String>> {
 }
 
 /// Makes all changes on the volumes of a node durable, so that a power loss does not undo them.
-fn sync(node: &Node) {
+pub(super) fn sync(node: &Node) {
     kernel::with(|kernel| {
         for &volume in &node.volumes {
             kernel.volumes[volume].sync_all();

@@ -5,6 +5,7 @@
 //! faults. A failed check, which is called a finding, instead ends the run with `report::fail`.
 
 mod absence;
+mod compaction;
 mod failovers;
 mod faults;
 mod impairments;
@@ -69,6 +70,10 @@ pub const LOSSES: &[Action] = actions![losses:
     damaged_files, failing_segments, missing_files, missing_partitions, returned_files,
     empty_volume, old_volume, empty_controllers, damage_on_all_replicas,
 ];
+
+/// The loss that follows the rounds if
+/// [`Plan::has_directed_loss`](crate::plan::Plan::has_directed_loss). It runs alone.
+pub const DIRECTED_LOSSES: &[Action] = actions![compaction: damaged_tombstone];
 
 /// Requests of an operator, which run at any time.
 pub const OPERATIONS: &[Action] = actions![operations:
