@@ -179,6 +179,10 @@ super::rows! {
     /// A leader comes from the ISR or the ELR. The exceptions are an unclean election that the
     /// topic allows, and the recovery if both are empty. KIP-704, KIP-966.
     ELECTIONS_ARE_CLEAN,
+    /// After a power loss of all replicas, the recovery elects no log that is a prefix of another
+    /// one. Logs that are empty or have had invalid bytes are not compared.
+    /// `docs/developing/repair.md`, "Elections and reassignments".
+    RECOVERY_ELECTS_LONGEST_LOG,
     /// A partition gets a leader as soon as an eligible replica is active. KIP-631, KIP-966.
     ELIGIBLE_REPLICAS_ARE_ELECTED,
     /// The last member of an ISR stays in it if there is no ELR, and if it only cannot write.

@@ -16,7 +16,7 @@ use super::brokers::{Brokers, MIN_ISR, min_isr, setting};
 use super::commits::eligible_replicas;
 use super::history::{History, State};
 use crate::guarantees::require;
-use crate::observer::{Commit, World};
+use crate::observer::{Commit, Loss, World};
 
 impl Replication {
     pub(super) fn check_metadata(&mut self, world: &World<'_>, commit: &Commit) -> Result<()> {
@@ -284,8 +284,61 @@ impl Transition<'_> {
 
         if is_enabled {
             history.accept_unclean_election(world, after.leader_epoch, leader);
+            return Ok(());
+        }
+        self.check_longest_log(world, history, leader)
+    }
+
+    /// Checks that no log extends that of the leader which the recovery elects after a blackout.
+    ///
+    /// The blackout has shortened the committed log, so no other check misses these records. No
+    /// fault follows a blackout, so each broker reports its log before the controller's timeout.
+    fn check_longest_log(&self, world: &World<'_>, history: &History, leader: i32) -> Result<()> {
+        let replicas = &self.after.replicas;
+        let has_lost_power = |id: &i32| world.loss(*id) == Some(Loss::UnsyncedData);
+        if !replicas.iter().all(has_lost_power) {
+            return Ok(());
+        }
+
+        // The files of a log with a hole do not show the end and the epochs that it has reported.
+        let log_with_last_batch = |id: i32| {
+            let log = history.served_log(world, id)?;
+            let last = log.batches().next_back()?.header;
+            let is_whole = !world.is_damaged(log) && last.next_offset() == log.end_offset();
+            is_whole.then_some((log, last))
+        };
+        let Some((elected, last)) = log_with_last_batch(leader) else {
+            return Ok(());
+        };
+
+        let others = replicas.iter().copied().filter(|id| *id != leader);
+        let awaited = others.filter(|id| self.awaits_report(*id));
+        for (other, _) in awaited.filter_map(log_with_last_batch) {
+            let copy = other.batch_at(last.base_offset);
+            let is_extension = copy.is_some_and(|it| it.header.leader_epoch == last.leader_epoch)
+                && other.end_offset() > elected.end_offset().max(history.log_start_max);
+            require!(
+                RECOVERY_ELECTS_LONGEST_LOG,
+                !is_extension,
+                "{other} continues the elected log from offset {} to {}, but {}",
+                elected.end_offset(),
+                other.end_offset(),
+                self.describe(history)
+            );
         }
         Ok(())
+    }
+
+    /// Returns whether the recovery needs the report of a replica. It omits a replica whose log
+    /// directory is offline, or whose broker this batch fences.
+    fn awaits_report(&self, id: i32) -> bool {
+        let Commit { before, after, .. } = self.commit;
+        let is_active = |image: &Image| image.active_broker(id).is_some();
+        if is_active(before) {
+            is_online(before, self.before, id) && is_online(after, self.after, id)
+        } else {
+            !is_active(after) || is_online(after, self.before, id)
+        }
     }
 
     /// Checks that the ELR has exactly the replicas that have left an ISR below its minimum.
