@@ -76,6 +76,12 @@ pub struct LoopOptions {
     pub load_buffer_bytes: usize,
 }
 
+/// Lock that the successive shards of a partition share, and hold during each append.
+///
+/// A shard can be closed while its append waits for the disk. Its successor takes the lock before
+/// it reads the log end offset, so that the load includes these records.
+pub type AppendLock = Arc<tokio::sync::Mutex<()>>;
+
 /// Handle to the state machine of one partition.
 pub struct ShardHandle<M: Machine> {
     commands: mpsc::UnboundedSender<Queued<M>>,
@@ -149,6 +155,7 @@ struct Lifecycle {
     closed: Notify,
     /// Start and end of the load. An empty log is not loaded.
     load: OnceLock<Range<Instant>>,
+    append_lock: AppendLock,
 }
 
 impl Lifecycle {
@@ -187,16 +194,21 @@ impl Lifecycle {
 impl<M: Machine> ShardHandle<M> {
     /// Loads the partition and serves it until the handle is [closed](Self::close). `new_machine`
     /// returns an empty machine for each attempt to load it. If the shard panics, it calls
-    /// `reload`, which must replace it.
+    /// `reload`, which must replace it. All earlier shards of the partition must be closed or have
+    /// panicked.
     pub fn open(
         new_machine: impl Fn() -> M + Send + Sync + 'static,
         log: impl CoordinatorLog,
+        append_lock: AppendLock,
         options: LoopOptions,
         runtime: &tokio::runtime::Handle,
         reload: impl FnOnce() + Send + 'static,
     ) -> Self {
         let (sender, commands) = mpsc::unbounded_channel();
-        let lifecycle = Arc::new(Lifecycle::default());
+        let lifecycle = Arc::new(Lifecycle {
+            append_lock,
+            ..Lifecycle::default()
+        });
         let listing = Arc::new(Mutex::new(None));
         let handle = Self {
             commands: sender,
@@ -205,7 +217,8 @@ impl<M: Machine> ShardHandle<M> {
         };
 
         let log = Arc::new(log);
-        let shard_task = if log.start_offset() == log.end_offset() {
+        let has_append_in_flight = lifecycle.append_lock.try_lock().is_err();
+        let shard_task = if !has_append_in_flight && log.start_offset() == log.end_offset() {
             // An empty log does not need to be loaded. This is common, because the first request to
             // a coordinator creates the topic and then waits for the coordinator. The activation
             // cannot fail, because the caller has no handle yet to close the shard.
@@ -369,7 +382,9 @@ async fn load_and_serve<M: Machine>(
     listing: Arc<Mutex<Option<ListingMachine<M>>>>,
 ) {
     let started = Instant::now();
-    // Only this task appends to the log, so the log does not grow while it is loaded.
+    // Wait for the last append of the previous shard. Afterwards, only this task appends to the
+    // log, so the log does not grow while it is loaded.
+    drop(lifecycle.append_lock.lock().await);
     let end = log.end_offset();
     let new_machine = Arc::new(new_machine);
 

@@ -14,9 +14,10 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::Machine;
 use ottla_metadata::{Delta, Image};
 use ottla_replica::{Partition, ReplicaManager};
+use parking_lot::Mutex;
 use tracing::{debug, warn};
 
-use super::ShardHandle;
+use super::{AppendLock, ShardHandle};
 use crate::group_coordinator::internal_topics::{partition_for, partition_for_hash};
 
 /// The state machines of the partitions of one internal topic that this node leads.
@@ -33,6 +34,8 @@ pub struct Shards<M: Machine> {
 
     /// By partition index.
     shards: ShardedLock<BTreeMap<i32, Shard<M>>>,
+    /// By partition index. An entry outlives its shard, whose last append may still be in flight.
+    append_locks: Mutex<BTreeMap<i32, AppendLock>>,
 }
 
 /// A partition that this node leads, and the handle of its state machine.
@@ -73,6 +76,7 @@ impl<M: Machine> Shards<M> {
             partitions: AtomicI32::new(partitions),
             is_count_fixed: AtomicBool::new(false),
             shards: ShardedLock::default(),
+            append_locks: Mutex::default(),
         }
     }
 
@@ -90,6 +94,11 @@ impl<M: Machine> Shards<M> {
     pub fn get(&self, partition: i32) -> Option<ShardHandle<M>> {
         let shards = self.shards.read();
         shards.get(&partition).map(|shard| shard.handle.clone())
+    }
+
+    /// Returns the lock with which each shard of a partition must be opened.
+    pub fn append_lock(&self, index: i32) -> AppendLock {
+        self.append_locks.lock().entry(index).or_default().clone()
     }
 
     /// Submits a command to a shard. It is in the queue when this returns; the returned future

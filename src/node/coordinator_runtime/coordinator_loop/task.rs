@@ -42,6 +42,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use ottla_base::ErrorCode;
 use ottla_coordinator::{AfterCommit, Machine, Now, Outcome, Token};
+use ottla_storage::AppendOrigin;
 use ottla_storage::batch::ValidBatch;
 use ottla_storage::batch::control::EndTxn;
 use ottla_tasks::{release_lifo_slot, run_blocking};
@@ -411,7 +412,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.lifo_slot.release();
             let origin = transaction::origin(units.first().and_then(|unit| unit.transaction));
             let appended = match ValidBatch::trusted(&batch) {
-                Ok(batch) => self.log.append(batch, origin).await,
+                Ok(batch) => append_if_active(&*self.log, &self.lifecycle, batch, origin).await,
                 Err(_) => Err(ErrorCode::UnknownServerError),
             };
 
@@ -442,7 +443,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
         self.lifo_slot.release();
         let appended = match marker.batch(self.options.clock.now_ms()) {
-            Ok(batch) => self.log.append(batch, marker.origin()).await,
+            Ok(batch) => {
+                append_if_active(&*self.log, &self.lifecycle, batch, marker.origin()).await
+            }
             Err(error) => Err(error),
         };
 
@@ -783,6 +786,21 @@ impl<M: Machine> UncommittedWrite<M> {
             WriteContent::Marker { sender, .. } => sender.is_some(),
         }
     }
+}
+
+/// Appends a batch and returns its first offset. Fails if the shard is closed, because its
+/// successor may have loaded the log already and would miss the records.
+async fn append_if_active(
+    log: &impl CoordinatorLog,
+    lifecycle: &Lifecycle,
+    batch: ValidBatch,
+    origin: AppendOrigin,
+) -> Result<i64, ErrorCode> {
+    let _guard = lifecycle.append_lock.lock().await;
+    if lifecycle.phase() != Phase::Active {
+        return Err(ErrorCode::NotCoordinator);
+    }
+    log.append(batch, origin).await
 }
 
 /// Takes from a unit what has to fail when its write times out, so that a later commit does not

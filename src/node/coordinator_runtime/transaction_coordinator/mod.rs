@@ -374,7 +374,8 @@ impl TransactionCoordinator {
         };
 
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
-        let handle = ShardHandle::open(new_machine, log, options, &self.runtime, reload);
+        let lock = self.shards.append_lock(index);
+        let handle = ShardHandle::open(new_machine, log, lock, options, &self.runtime, reload);
 
         let worker = Worker {
             shard: handle.clone(),

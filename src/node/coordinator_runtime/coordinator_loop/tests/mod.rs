@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::partition_log::CoordinatorLogError;
-use super::{CoordinatorLog, LoopOptions, ShardHandle};
+use super::{AppendLock, CoordinatorLog, LoopOptions, ShardHandle};
 
 /// A log whose high watermark is moved by the test.
 #[derive(Clone, Default)]
@@ -34,6 +34,9 @@ struct Inner {
     has_resigned: bool,
     /// The error that every append returns.
     failure: Option<ErrorCode>,
+    /// Delays appends, like a slow disk.
+    appends_are_held: bool,
+    append_lock: AppendLock,
     /// Blocks reads, and with them the load of a shard.
     reads_are_held: bool,
     /// Error numbers of the next reads, last first. `None` lets a read succeed.
@@ -66,6 +69,10 @@ impl CoordinatorLog for MemoryLog {
     type Watch = ();
 
     async fn append(&self, mut batch: ValidBatch, _: AppendOrigin) -> Result<i64, ErrorCode> {
+        while self.0.lock().appends_are_held {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+
         let first_offset = self.0.lock().end_offset;
         if let Some(error) = self.0.lock().failure {
             return Err(error);
@@ -151,9 +158,11 @@ fn open(log: &MemoryLog) -> Shard {
     };
 
     let new_machine = move || GroupShard::new(Arc::new(config.clone()));
+    let append_lock = log.0.lock().append_lock.clone();
     ShardHandle::open(
         new_machine,
         log.clone(),
+        append_lock,
         options,
         &tokio::runtime::Handle::current(),
         || {},
@@ -266,6 +275,44 @@ async fn a_closed_shard_does_not_trust_the_high_watermark() {
     shard.close();
     log.set(|inner| inner.is_lagging = false);
     assert!(!is_committed(&response.await));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_closed_shard_does_not_append() {
+    let log = MemoryLog::default();
+    let shard = loaded(&log).await;
+    assert!(is_committed(&shard.submit(commit("g", 1, "")).await));
+
+    let queued = shard.submit(commit("g", 2, ""));
+    shard.close();
+    assert_eq!(queued.await, Response::Failed(ErrorCode::NotCoordinator));
+    assert_eq!(log.batch_sizes(), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_load_includes_the_append_in_flight_of_the_previous_shard() {
+    // Without earlier commits, the log is still empty when the next shard opens.
+    for earlier_commits in [0, 1] {
+        let log = MemoryLog::default();
+        let previous = loaded(&log).await;
+        for offset in 0..earlier_commits {
+            let response = previous.submit(commit("g", offset, "")).await;
+            assert!(is_committed(&response));
+        }
+
+        log.set(|inner| inner.appends_are_held = true);
+        let in_flight = previous.submit(commit("g", 5, ""));
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        previous.close();
+
+        let next = open(&log);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        log.set(|inner| inner.appends_are_held = false);
+        assert_eq!(in_flight.await, Response::Failed(ErrorCode::NotCoordinator));
+
+        let fetched = next.submit_after_load(fetch("g")).await;
+        assert_eq!(offset_in(&fetched), Some(5));
+    }
 }
 
 #[tokio::test(start_paused = true)]
