@@ -121,6 +121,13 @@ impl DeferredIo {
         });
     }
 
+    /// Cancels the scheduled deletions of `paths`.
+    pub(crate) fn cancel_unlinks(&self, paths: &[PathBuf]) {
+        let paths: HashSet<_> = paths.iter().collect();
+        let mut lists = self.lists.lock();
+        lists.unlinks.retain(|unlink| !paths.contains(&unlink.path));
+    }
+
     /// Returns the time at which the next file of a disk must be deleted.
     pub fn next_unlink_ms(&self, disk: &Arc<Disk>) -> Option<i64> {
         let lists = self.lists.lock();

@@ -133,7 +133,9 @@ fn remove_index_of_deleted_segment(
     }
 
     let index = partition_dir.file(FileKind::OffsetIndex, base);
-    partition_dir.disk.remove(&index)
+    partition_dir.disk.remove(&index)?;
+    // The removal of the `.log.deleted` file must not become durable without this one.
+    partition_dir.disk.sync_dir(&partition_dir.path())
 }
 
 /// Removes the `.swap` files of a segment if the `.log` file with the same base offset ends later.

@@ -25,7 +25,7 @@ use super::listing::offsets_of;
 use super::state::Writer;
 use crate::disk::with_suffix;
 use crate::error::{CleanError, Result};
-use crate::names::{CLEANED_SUFFIX, FileKind, SWAP_SUFFIX};
+use crate::names::{CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, SWAP_SUFFIX};
 use crate::segment::Segment;
 
 /// File types of a segment, in the order in which they are renamed.
@@ -47,6 +47,7 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), CleanError> {
         self.check_unchanged(old, truncations)?;
+        self.remove_earlier_versions(old, bases, truncations)?;
 
         // All names must be durable before the first rename. If a crash lost the transaction index,
         // the next start would not notice that, because a segment without one is valid.
@@ -76,6 +77,40 @@ impl Log {
         self.deferred_io
             .unlink_later(self.disk(), old_files, now_ms, delay_ms);
         Ok(synced?)
+    }
+
+    /// Removes the `.deleted` files that an earlier swap has left for the `old` segments that are
+    /// merged into another one. The directory must be synced before the swap starts.
+    ///
+    /// After a crash, startup recognizes such a segment by a `.log.deleted` file without an
+    /// `.index.deleted` file. Otherwise, it takes the remaining indexes as evidence of a loss.
+    fn remove_earlier_versions(
+        &self,
+        old: &[Arc<Segment>],
+        bases: &[i64],
+        truncations: u64,
+    ) -> Result<(), CleanError> {
+        let paths: Vec<_> = old
+            .iter()
+            .map(|segment| segment.base_offset())
+            .filter(|base| !bases.contains(base))
+            .flat_map(|base| [FileKind::Log, FileKind::OffsetIndex].map(|kind| (kind, base)))
+            .map(|(kind, base)| with_suffix(&self.dir.file(kind, base), DELETED_SUFFIX))
+            .collect();
+        if paths.is_empty() {
+            return Ok(());
+        }
+
+        // Retention must not rename the current files to these names meanwhile.
+        let _writer = self.lock_writer();
+        self.check_unchanged(old, truncations)?;
+        for path in paths.iter().filter(|path| path.exists()) {
+            self.disk().remove(path)?;
+        }
+
+        // A scheduled deletion could remove the next `.log.deleted` file in the middle of the swap.
+        self.deferred_io.cancel_unlinks(&paths);
+        Ok(())
     }
 
     /// Renames the `.cleaned` files to `.swap`, from the last segment to the first. Startup

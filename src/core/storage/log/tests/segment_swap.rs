@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use super::transactions::{data, end};
 use super::*;
 use crate::batch::control::EndTxn;
-use crate::disk::DiskOp;
+use crate::disk::{DiskOp, with_suffix};
+use crate::names::{CLEANED_SUFFIX, DELETED_SUFFIX, FileKind};
 
 /// The content of each file of a directory, by name.
 type Directory = BTreeMap<String, Vec<u8>>;
@@ -140,4 +141,52 @@ fn a_power_failure_replaces_all_segments_or_none() {
 fn a_power_failure_does_not_separate_a_segment_from_its_transaction_index() {
     assert_swap_is_atomic(0..3, 0..2);
     assert_swap_is_atomic(0..3, 2..3);
+}
+
+/// Replaces the segments with the indexes `replaced` by a copy of the first of them.
+fn replace_by_first(log: &Log, replaced: Range<usize>, now_ms: i64) {
+    let old = &log.segments()[replaced];
+    let base = old[0].base_offset();
+    for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
+        let path = log.dir.file(kind, base);
+        fs::copy(&path, with_suffix(&path, CLEANED_SUFFIX)).unwrap();
+    }
+
+    log.exchange_segments(old, &[base], log.truncations(), now_ms)
+        .unwrap();
+}
+
+#[test]
+fn an_interrupted_merge_of_a_recently_compacted_segment_is_not_damage() {
+    let bench = Bench::new(LogConfig {
+        segment_ms: 100,
+        ..LogConfig::default()
+    });
+    bench.append(1000, &["a", "b", "c"]);
+    bench.append(2000, &["obsolete"]);
+    bench.append(3000, &["d"]);
+    bench.log.close().unwrap();
+    let [log_name, index_name] = [FileKind::Log, FileKind::OffsetIndex].map(|it| it.file_name(3));
+
+    let states = synced_states(&read_directory(bench.dir.path()), |log| {
+        replace_by_first(log, 1..2, 0);
+        replace_by_first(log, 0..2, 1);
+
+        // The deletion that the first swap has scheduled does not apply to the second one.
+        let delay_ms = log.config().file_delete_delay_ms;
+        log.deferred_io.run_unlinks(log.disk(), delay_ms);
+        assert!(with_suffix(&log.dir.file(FileKind::Log, 3), DELETED_SUFFIX).exists());
+    });
+
+    let mut directories = after_power_failure(&states);
+    directories.retain(|it| !it.contains_key(&log_name) && it.contains_key(&index_name));
+    assert!(!directories.is_empty());
+
+    let assert_intact = |log: &Log| assert!(log.damaged_ranges().is_empty());
+    for directory in &directories {
+        // The power may fail again during the start.
+        for next in after_power_failure(&synced_states(directory, assert_intact)) {
+            synced_states(&next, assert_intact);
+        }
+    }
 }
