@@ -6,7 +6,6 @@
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Instant;
 
 use ottla_storage::ReadError;
 use ottla_storage::batch_iter::DamagedRange;
@@ -95,7 +94,6 @@ impl Round<'_> {
         drop(self.catch_up_reads.pause(self.now_ms)?);
 
         let end = survey.end_offset;
-        let start_time = Instant::now();
         let mut rewrite = log.rewrite(i64::MIN..end, self.now_ms)?;
         // The local cleaner may have removed later tombstones during the survey.
         if log.cleaned_to() > Some(end) {
@@ -107,11 +105,9 @@ impl Round<'_> {
             round.append(&mut rewrite, batches, bounds)
         })?;
 
-        // During a long copy, the source can remove a value that it has sent, and then its
-        // tombstone. Such a copy is valid only if the source has removed nothing since the survey.
-        let elapsed_ms = i64::try_from(start_time.elapsed().as_millis()).unwrap_or(i64::MAX);
-        let may_lack_tombstones =
-            elapsed_ms >= log.config().delete_retention_ms / 2 && copy != survey;
+        // The source can remove a value that it has sent, and then its tombstone. Even a short copy
+        // is at risk, because the delete horizon may have expired before the source received it.
+        let may_lack_tombstones = copy != survey;
         let is_later = |range: &DamagedRange| range.next_offset > end;
         let has_new_damage = rewrite.damaged_ranges().iter().any(is_later);
         if copy.end_offset < end || may_lack_tombstones || has_new_damage {

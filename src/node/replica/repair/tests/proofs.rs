@@ -435,9 +435,8 @@ fn differently_compacted_replicas_are_mixed_only_by_an_operator() {
 }
 
 #[test]
-fn a_slow_copy_is_discarded_if_its_source_was_compacted_meanwhile() {
-    let mut pair = compacted_differently();
-    pair.nodes[0].set_config("t", "delete.retention.ms", "0");
+fn a_copy_is_discarded_if_its_source_was_compacted_meanwhile() {
+    let pair = compacted_differently();
 
     // The source removes offset 6 after the survey. It may have been the tombstone of offset 0.
     let removed = keyed(6, [6]);
@@ -454,6 +453,9 @@ fn a_slow_copy_is_discarded_if_its_source_was_compacted_meanwhile() {
 
     assert!(is_surveyed);
     assert_eq!(pair.offsets(), [0]);
+
+    pair.repair();
+    assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8]);
 }
 
 #[test]
