@@ -46,7 +46,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, Either, ready};
+use futures::future::{BoxFuture, Either, OptionFuture, ready};
 use ottla_base::retry::Backoff;
 use ottla_base::{Clock, ErrorCode};
 use ottla_coordinator::{Machine, Now, Token};
@@ -54,6 +54,7 @@ use ottla_storage::batch::Codec;
 use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
 use super::local_markers::TxnMarker;
@@ -76,11 +77,11 @@ pub struct LoopOptions {
     pub load_buffer_bytes: usize,
 }
 
-/// Lock that the successive shards of a partition share, and hold during each append.
+/// The task of the latest shard of a partition.
 ///
-/// A shard can be closed while its append waits for the disk. Its successor takes the lock before
-/// it reads the log end offset, so that the load includes these records.
-pub type AppendLock = Arc<tokio::sync::Mutex<()>>;
+/// A shard can be closed while its append waits for the disk. The next shard waits for the end of
+/// this task before it reads the log end offset, so that the load includes these records.
+pub type LatestTask = Arc<Mutex<Option<JoinHandle<()>>>>;
 
 /// Handle to the state machine of one partition.
 pub struct ShardHandle<M: Machine> {
@@ -155,7 +156,6 @@ struct Lifecycle {
     closed: Notify,
     /// Start and end of the load. An empty log is not loaded.
     load: OnceLock<Range<Instant>>,
-    append_lock: AppendLock,
 }
 
 impl Lifecycle {
@@ -199,16 +199,13 @@ impl<M: Machine> ShardHandle<M> {
     pub fn open(
         new_machine: impl Fn() -> M + Send + Sync + 'static,
         log: impl CoordinatorLog,
-        append_lock: AppendLock,
+        latest_task: &LatestTask,
         options: LoopOptions,
         runtime: &tokio::runtime::Handle,
         reload: impl FnOnce() + Send + 'static,
     ) -> Self {
         let (sender, commands) = mpsc::unbounded_channel();
-        let lifecycle = Arc::new(Lifecycle {
-            append_lock,
-            ..Lifecycle::default()
-        });
+        let lifecycle = Arc::new(Lifecycle::default());
         let listing = Arc::new(Mutex::new(None));
         let handle = Self {
             commands: sender,
@@ -216,9 +213,11 @@ impl<M: Machine> ShardHandle<M> {
             listing: listing.clone(),
         };
 
+        let mut latest_task = latest_task.lock();
+        let previous_task = latest_task.take().filter(|task| !task.is_finished());
+
         let log = Arc::new(log);
-        let has_append_in_flight = lifecycle.append_lock.try_lock().is_err();
-        let shard_task = if !has_append_in_flight && log.start_offset() == log.end_offset() {
+        let shard_task = if previous_task.is_none() && log.start_offset() == log.end_offset() {
             // An empty log does not need to be loaded. This is common, because the first request to
             // a coordinator creates the topic and then waits for the coordinator. The activation
             // cannot fail, because the caller has no handle yet to close the shard.
@@ -226,13 +225,14 @@ impl<M: Machine> ShardHandle<M> {
             let task = Task::new(new_machine(), log, options, commands, lifecycle);
             task.run().boxed()
         } else {
-            load_and_serve(new_machine, log, options, commands, lifecycle, listing).boxed()
+            let load = load_and_serve(new_machine, log, options, commands, lifecycle, listing);
+            OptionFuture::from(previous_task).then(|_| load).boxed()
         };
 
         // The task catches the panics of a serving machine, and `reload` then replaces the shard.
         // Any other panic stops the node, because the task is `critical`.
         let supervised = supervise(shard_task, handle.lifecycle.clone(), reload);
-        runtime.spawn(critical("coordinator", supervised));
+        *latest_task = Some(runtime.spawn(critical("coordinator", supervised)));
 
         handle
     }
@@ -382,13 +382,16 @@ async fn load_and_serve<M: Machine>(
     listing: Arc<Mutex<Option<ListingMachine<M>>>>,
 ) {
     let started = Instant::now();
-    // Wait for the last append of the previous shard. Afterwards, only this task appends to the
-    // log, so the log does not grow while it is loaded.
-    drop(lifecycle.append_lock.lock().await);
+    // Only this task appends to the log, so the log does not grow while it is loaded.
     let end = log.end_offset();
     let new_machine = Arc::new(new_machine);
 
-    let machine = match load_with_retries(&new_machine, &log, &options, &lifecycle).await {
+    // A closed shard abandons its load, because the next shard waits for the end of this task.
+    let loaded = tokio::select! {
+        loaded = load_with_retries(&new_machine, &log, &options, &lifecycle) => loaded,
+        () = lifecycle.closed.notified() => Err(loader::LoadError::Stopped),
+    };
+    let machine = match loaded {
         Ok(machine) => machine,
         Err(error) => {
             // If the shard was closed during the load, the failure is expected and not logged.
@@ -528,10 +531,7 @@ async fn load_with_retries<M: Machine>(
             loaded => return loaded,
         }
 
-        tokio::select! {
-            () = tokio::time::sleep(backoff.next_delay()) => {}
-            () = lifecycle.closed.notified() => {}
-        }
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 
     Err(loader::LoadError::Stopped)

@@ -17,7 +17,7 @@ use ottla_replica::{Partition, ReplicaManager};
 use parking_lot::Mutex;
 use tracing::{debug, warn};
 
-use super::{AppendLock, ShardHandle};
+use super::{LatestTask, ShardHandle};
 use crate::group_coordinator::internal_topics::{partition_for, partition_for_hash};
 
 /// The state machines of the partitions of one internal topic that this node leads.
@@ -35,7 +35,7 @@ pub struct Shards<M: Machine> {
     /// By partition index.
     shards: ShardedLock<BTreeMap<i32, Shard<M>>>,
     /// By partition index. An entry outlives its shard, whose last append may still be in flight.
-    append_locks: Mutex<BTreeMap<i32, AppendLock>>,
+    latest_tasks: Mutex<BTreeMap<i32, LatestTask>>,
 }
 
 /// A partition that this node leads, and the handle of its state machine.
@@ -76,7 +76,7 @@ impl<M: Machine> Shards<M> {
             partitions: AtomicI32::new(partitions),
             is_count_fixed: AtomicBool::new(false),
             shards: ShardedLock::default(),
-            append_locks: Mutex::default(),
+            latest_tasks: Mutex::default(),
         }
     }
 
@@ -96,9 +96,9 @@ impl<M: Machine> Shards<M> {
         shards.get(&partition).map(|shard| shard.handle.clone())
     }
 
-    /// Returns the lock with which each shard of a partition must be opened.
-    pub fn append_lock(&self, index: i32) -> AppendLock {
-        self.append_locks.lock().entry(index).or_default().clone()
+    /// Returns the task after which the next shard of a partition must be opened.
+    pub fn latest_task(&self, index: i32) -> LatestTask {
+        self.latest_tasks.lock().entry(index).or_default().clone()
     }
 
     /// Submits a command to a shard. It is in the queue when this returns; the returned future

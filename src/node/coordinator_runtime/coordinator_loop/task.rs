@@ -789,14 +789,13 @@ impl<M: Machine> UncommittedWrite<M> {
 }
 
 /// Appends a batch and returns its first offset. Fails if the shard is closed, because its
-/// successor may have loaded the log already and would miss the records.
+/// state may be outdated.
 async fn append_if_active(
     log: &impl CoordinatorLog,
     lifecycle: &Lifecycle,
     batch: ValidBatch,
     origin: AppendOrigin,
 ) -> Result<i64, ErrorCode> {
-    let _guard = lifecycle.append_lock.lock().await;
     if lifecycle.phase() != Phase::Active {
         return Err(ErrorCode::NotCoordinator);
     }

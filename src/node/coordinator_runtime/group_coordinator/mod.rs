@@ -214,7 +214,7 @@ impl GroupCoordinator {
         };
 
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
-        let lock = self.shards.append_lock(index);
+        let task = self.shards.latest_task(index);
         // The settings of consumer, streams and share groups (`managed`) can change at runtime, so
         // the current values replace those from the startup.
         let config = Arc::new(GroupConfig {
@@ -222,7 +222,7 @@ impl GroupCoordinator {
             ..GroupConfig::clone(&self.options.groups)
         });
         let new_machine = move || GroupShard::new(config.clone());
-        let handle = ShardHandle::open(new_machine, log, lock, options, &self.runtime, reload);
+        let handle = ShardHandle::open(new_machine, log, &task, options, &self.runtime, reload);
 
         // No other caller can access the shard yet, so the metadata comes before all other
         // commands.

@@ -208,10 +208,10 @@ impl ShareCoordinator {
         };
 
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
-        let lock = self.shards.append_lock(index);
+        let task = self.shards.latest_task(index);
         let config = self.options.states.clone();
         let new_machine = move || ShareStateShard::new(config.clone());
-        ShardHandle::open(new_machine, log, lock, options, &self.runtime, reload)
+        ShardHandle::open(new_machine, log, &task, options, &self.runtime, reload)
     }
 
     /// Deletes obsolete records. The topic is not compacted and would otherwise grow forever.

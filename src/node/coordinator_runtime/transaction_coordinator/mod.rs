@@ -374,8 +374,8 @@ impl TransactionCoordinator {
         };
 
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
-        let lock = self.shards.append_lock(index);
-        let handle = ShardHandle::open(new_machine, log, lock, options, &self.runtime, reload);
+        let task = self.shards.latest_task(index);
+        let handle = ShardHandle::open(new_machine, log, &task, options, &self.runtime, reload);
 
         let worker = Worker {
             shard: handle.clone(),

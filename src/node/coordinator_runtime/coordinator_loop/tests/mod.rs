@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::partition_log::CoordinatorLogError;
-use super::{AppendLock, CoordinatorLog, LoopOptions, ShardHandle};
+use super::{CoordinatorLog, LatestTask, LoopOptions, ShardHandle};
 
 /// A log whose high watermark is moved by the test.
 #[derive(Clone, Default)]
@@ -36,7 +36,6 @@ struct Inner {
     failure: Option<ErrorCode>,
     /// Delays appends, like a slow disk.
     appends_are_held: bool,
-    append_lock: AppendLock,
     /// Blocks reads, and with them the load of a shard.
     reads_are_held: bool,
     /// Error numbers of the next reads, last first. `None` lets a read succeed.
@@ -145,6 +144,10 @@ impl CoordinatorLog for MemoryLog {
 type Shard = ShardHandle<GroupShard>;
 
 fn open(log: &MemoryLog) -> Shard {
+    open_after(log, &LatestTask::default())
+}
+
+fn open_after(log: &MemoryLog, latest_task: &LatestTask) -> Shard {
     let config = GroupConfig {
         initial_rebalance_delay_ms: 100,
         ..GroupConfig::default()
@@ -158,11 +161,10 @@ fn open(log: &MemoryLog) -> Shard {
     };
 
     let new_machine = move || GroupShard::new(Arc::new(config.clone()));
-    let append_lock = log.0.lock().append_lock.clone();
     ShardHandle::open(
         new_machine,
         log.clone(),
-        append_lock,
+        latest_task,
         options,
         &tokio::runtime::Handle::current(),
         || {},
@@ -294,7 +296,8 @@ async fn a_load_includes_the_append_in_flight_of_the_previous_shard() {
     // Without earlier commits, the log is still empty when the next shard opens.
     for earlier_commits in [0, 1] {
         let log = MemoryLog::default();
-        let previous = loaded(&log).await;
+        let latest_task = LatestTask::default();
+        let previous = open_after(&log, &latest_task);
         for offset in 0..earlier_commits {
             let response = previous.submit(commit("g", offset, "")).await;
             assert!(is_committed(&response));
@@ -305,7 +308,7 @@ async fn a_load_includes_the_append_in_flight_of_the_previous_shard() {
         tokio::time::sleep(Duration::from_millis(10)).await;
         previous.close();
 
-        let next = open(&log);
+        let next = open_after(&log, &latest_task);
         tokio::time::sleep(Duration::from_millis(10)).await;
         log.set(|inner| inner.appends_are_held = false);
         assert_eq!(in_flight.await, Response::Failed(ErrorCode::NotCoordinator));
