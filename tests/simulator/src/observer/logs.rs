@@ -13,10 +13,11 @@ use bytes::Bytes;
 use ottla_base::Uuid;
 use ottla_base::ids::{METADATA_TOPIC, METADATA_TOPIC_ID, TopicIdPartition, uuid_from_string};
 use ottla_storage::batch::control::{EndTxn, end_txn_of};
+use ottla_storage::batch::header::MAGIC_AT;
 use ottla_storage::batch::{BatchHeader, Record, crc_is_valid, records_shared};
 
 use super::is_scenario;
-use crate::kernel::{Changes, Inode, InodeId, Kernel, ROOT_INODE, Volume, VolumeId};
+use crate::kernel::{Changes, Inode, InodeId, Kernel, ROOT_INODE, SECTOR_BYTES, Volume, VolumeId};
 
 /// A limit for the decompressed size of a batch that never applies.
 const RECORDS_BYTES_MAX: usize = 1 << 30;
@@ -303,7 +304,8 @@ impl Segment {
     /// Adds the batches that were appended to the file, and reports them in `difference`.
     fn read_more(&mut self, content: &[u8], difference: &mut Difference) {
         let size_of = |batches: &[Batch]| batches.iter().map(|it| it.bytes.len()).sum::<usize>();
-        let added = parse_batches(&content[self.size_bytes..]);
+        let mut added = parse_batches(&content[self.size_bytes..]);
+        added.truncate(self.count_before_torn_offset(&added));
 
         if added.is_empty() && self.has_invalid_tail {
             let appended = parse_batches(content.get(self.append_position..).unwrap_or_default());
@@ -318,6 +320,29 @@ impl Segment {
 
         self.batches.extend_from_slice(&added);
         difference.added.extend(added);
+    }
+
+    /// Returns how many of the `next` batches of the file precede the first one with a torn offset.
+    ///
+    /// The checksum does not cover the base offset. If a sector ends within the first fields of a
+    /// batch, a power loss can zero the offset and keep the rest valid. At any other position, an
+    /// offset that goes back stays visible to the checks, because a node may have written it.
+    fn count_before_torn_offset(&self, next: &[Batch]) -> usize {
+        let mut position = self.size_bytes;
+        let mut previous = self.batches.last();
+
+        for (index, batch) in next.iter().enumerate() {
+            let can_be_torn = position.next_multiple_of(SECTOR_BYTES) <= position + MAGIC_AT;
+            let goes_back =
+                previous.is_some_and(|it| batch.header.base_offset < it.header.next_offset());
+            if can_be_torn && goes_back {
+                return index;
+            }
+
+            position += batch.bytes.len();
+            previous = Some(batch);
+        }
+        next.len()
     }
 
     /// Detaches a segment from its file, which may no longer exist.
@@ -594,4 +619,49 @@ fn list_replicas(volume: &Volume, id: VolumeId, node: i32) -> Vec<Log> {
         .filter(|(_, inode)| volume.inode(**inode).is_directory)
         .filter_map(parse)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_storage::batch::{BatchBuilder, BatchOptions, HEADER_BYTES};
+
+    use super::*;
+
+    /// Returns a batch of [`HEADER_BYTES`] for each offset.
+    fn batches(offsets: impl IntoIterator<Item = i64>) -> Vec<u8> {
+        let batch = |base_offset| {
+            let options = BatchOptions {
+                base_offset,
+                ..BatchOptions::default()
+            };
+            BatchBuilder::empty(options, 0)
+        };
+        offsets.into_iter().flat_map(batch).collect()
+    }
+
+    #[test]
+    fn a_batch_with_a_torn_offset_starts_the_invalid_tail() {
+        // The third sector ends 11 bytes after the start of the batch with offset 25.
+        let mut content = batches(0..27);
+        content[25 * HEADER_BYTES..3 * SECTOR_BYTES].fill(0);
+        assert_eq!(parse_batches(&content).len(), 27);
+
+        let mut segment = Segment::empty(0, ROOT_INODE, 0);
+        segment.read_more(&content, &mut Difference::default());
+        assert_eq!(segment.batches.len(), 25);
+        assert!(segment.has_invalid_tail);
+
+        content.extend(batches([27]));
+        let mut difference = Difference::default();
+        segment.read_more(&content, &mut difference);
+        assert!(difference.added.is_empty());
+        assert_eq!(difference.after_damage.len(), 1);
+    }
+
+    #[test]
+    fn an_offset_that_goes_back_inside_a_sector_stays_visible() {
+        let mut segment = Segment::empty(0, ROOT_INODE, 0);
+        segment.read_more(&batches([0, 1, 0]), &mut Difference::default());
+        assert_eq!(segment.batches.len(), 3);
+    }
 }
