@@ -8,11 +8,12 @@ use std::sync::{OnceLock, Weak};
 use bytes::Bytes;
 use ottla_base::ids::DIRECTORY_LOST;
 use ottla_metadata::records::{FeatureLevelRecord, PartitionChangeRecord};
+use ottla_storage::batch::control::{ControlRecord, EndTxn, control_batch};
 use ottla_storage::batch::{BatchBuilder, BatchOptions, records};
 use ottla_storage::cleaner::{Cleanable, CleanerMemory};
 use ottla_storage::disk::{Disk, DiskOp, Faults};
 use ottla_storage::names::FileKind;
-use ottla_storage::{Log, LogConfig, ReadBound, ReadOptions};
+use ottla_storage::{AbortedRange, Log, LogConfig, ReadBound, ReadOptions};
 
 use crate::ReadRequest;
 use crate::repair::tests::sim_tests::read;
@@ -368,6 +369,165 @@ fn a_source_that_has_lost_records_does_not_remove_them_from_a_damaged_log() {
         pair.nodes[0].partition(0).accept_loss(1..2);
         pair.repair();
         assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8], "{policy}");
+    }
+}
+
+/// Flips the bits of `mask` at `position` of `batch`, if the response contains that batch.
+fn flip_bits(mut response: Response, batch: &[u8], position: usize, mask: u8) -> Response {
+    if let Response::Records { records, .. } = &mut response
+        && let Some(start) = records
+            .windows(batch.len())
+            .position(|bytes| bytes == batch)
+    {
+        let mut bytes = records.to_vec();
+        bytes[start + position] ^= mask;
+        *records = bytes.into();
+    }
+    response
+}
+
+/// Apache Kafka serves its files without checking them.
+#[test]
+fn a_damaged_batch_of_a_source_is_rejected_and_taken_from_the_next_source() {
+    let size = keyed(0, [0]).len();
+
+    // The flips hit the offset (in both directions), the length, the magic and the value.
+    for (position, mask) in [(7, 1), (7, 2), (11, 1), (16, 1), (size - 2, 1)] {
+        let uncompacted = Pair::filled();
+        uncompacted.damage(0, size..2 * size);
+        let cases = [
+            (uncompacted, 1, vec![(1, 2)], Vec::from_iter(0..15)),
+            (
+                compacted_differently(),
+                6,
+                vec![],
+                vec![0, 2, 3, 4, 5, 6, 7, 8],
+            ),
+        ];
+
+        for (pair, offset, lost, repaired) in cases {
+            let case = format!("offset {offset}, byte {position}, mask {mask}");
+            let batch = keyed(offset, [offset]);
+            let damage = |response| flip_bits(response, &batch, position, mask);
+
+            pair.repair_with(damage);
+            assert_eq!((pair.offsets(), pair.lost()), (vec![0], lost), "{case}");
+
+            // Broker 2 has an intact copy of the log of broker 1.
+            let state = image::Partition::from(&partition(&[0, 1, 2], &[0, 1, 2]));
+            let mut fetch = |broker_id, from| match broker_id {
+                1 => damage(pair.response_of_source(from)),
+                _ => pair.response_of_source(from),
+            };
+            pair.nodes[0].partition(0).repair_round(&state, &mut fetch);
+            assert_eq!(pair.offsets(), repaired, "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_source_that_has_missed_tombstones_restores_no_deleted_record() {
+    // Compaction has removed the offsets 1 and 5, and then their tombstones at 8 and 9.
+    let compacted = [0, 2, 3, 4, 6, 7, 10, 11];
+    let size = keyed(0, [0]).len();
+    let state = image::Partition::from(&partition(&[0, 1], &[0]));
+
+    // The index of the damaged batch, the number of readable records, and the lost offsets.
+    for (index, readable, lost) in [
+        (1, 1, vec![(1, 3)]),
+        // The size of damage at the end of a segment proves nothing.
+        (4, 4, vec![(5, 7)]),
+        // The source has exactly the damaged batch.
+        (2, compacted.len(), vec![]),
+    ] {
+        let pair = Pair::new("compact");
+        pair.append(0, compacted);
+        pair.append(1, 0..8);
+        pair.damage(0, index * size..(index + 1) * size);
+
+        let leader = pair.nodes[0].partition(0);
+        for _ in 0..2 {
+            leader.repair_round(&state, &mut |_, offset| pair.response_of_source(offset));
+            assert_eq!(pair.offsets(), compacted[..readable], "batch {index}");
+            pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
+        }
+        assert_eq!(pair.lost(), lost, "batch {index}");
+    }
+}
+
+/// Returns the first batch of a transactional producer. Its key is its offset.
+fn transactional(base_offset: i64, producer_id: i64) -> Bytes {
+    let mut builder = BatchBuilder::new(BatchOptions {
+        base_offset,
+        leader_epoch: 0,
+        producer_id,
+        producer_epoch: 0,
+        base_sequence: 0,
+        transactional: true,
+        ..BatchOptions::default()
+    });
+    builder.append(
+        1_000_000,
+        Some(&base_offset.to_be_bytes()),
+        Some(b"value"),
+        &[],
+    );
+    builder.build()
+}
+
+/// Returns the marker that ends the first transaction of a producer.
+fn marker(base_offset: i64, producer_id: i64, kind: EndTxn) -> Bytes {
+    let options = BatchOptions {
+        base_offset,
+        leader_epoch: 0,
+        producer_id,
+        producer_epoch: 1,
+        transactional: true,
+        ..BatchOptions::default()
+    };
+    let record = ControlRecord::EndTxn {
+        kind,
+        coordinator_epoch: 0,
+    };
+    control_batch(options, 1_000_000, &[record])
+}
+
+#[test]
+fn a_copy_of_a_compacted_log_keeps_the_outcome_of_each_transaction() {
+    let mut pair = Pair::new("compact");
+    let batches = [
+        keyed(0, [0]),
+        keyed(1, [1]),
+        transactional(2, 1),
+        transactional(3, 2),
+        transactional(4, 3),
+        marker(5, 1, EndTxn::Abort),
+        marker(6, 2, EndTxn::Commit),
+        marker(7, 3, EndTxn::Abort),
+        keyed(8, [1]),
+    ];
+    batches.iter().for_each(|batch| pair.append_batch(0, batch));
+
+    // The source has removed offset 1, and the transaction of producer 3 with its marker.
+    let retained = [0, 2, 3, 5, 6, 8];
+    for offset in retained {
+        pair.append_batch(1, &batches[offset as usize]);
+    }
+
+    let size = batches[0].len();
+    pair.damage(0, size..2 * size);
+    pair.repair();
+
+    let aborted = AbortedRange {
+        producer_id: 1,
+        first_offset: 2,
+    };
+    for _ in 0..2 {
+        let log = pair.log(0);
+        assert_eq!(pair.offsets(), retained);
+        assert_eq!(log.last_stable_offset(), 9);
+        assert_eq!(log.aborted_transactions(0, 9).unwrap(), [aborted]);
+        pair.restart(0, 50 << 30);
     }
 }
 
@@ -925,17 +1085,7 @@ fn a_hole_with_too_few_offsets_for_its_markers_waits_for_an_operator() {
     // Two transactions are open before a hole of one offset, on both replicas.
     for node in 0..2 {
         for producer_id in 0..2 {
-            let mut builder = BatchBuilder::new(BatchOptions {
-                base_offset: producer_id,
-                leader_epoch: 0,
-                producer_id,
-                producer_epoch: 0,
-                base_sequence: 0,
-                transactional: true,
-                ..BatchOptions::default()
-            });
-            builder.append(1_000_000, Some(&[0; 8]), Some(b"value"), &[]);
-            pair.append_batch(node, &builder.build());
+            pair.append_batch(node, &transactional(producer_id, producer_id));
         }
         pair.append(node, 2..5);
         pair.damage(node, 2 * size..3 * size);
