@@ -1,6 +1,7 @@
 //! Tests of compaction. The last committed value of each key must be the same before and after,
 //! even if the compaction fails.
 
+mod copied_dirs;
 mod model;
 mod old_formats;
 mod rules;
