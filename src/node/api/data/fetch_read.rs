@@ -661,7 +661,7 @@ mod tests {
             led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
                 .unwrap();
         }
-        assert!(node.damage_log(1, batch(10).size_bytes() as u64 + 30));
+        assert!(node.damage_log(batch(10).size_bytes() as u64 + 30));
 
         let plan = ReadPlan {
             reader: Reader::Repair,

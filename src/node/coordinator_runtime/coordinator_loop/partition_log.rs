@@ -188,7 +188,7 @@ mod tests {
                 .append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
                 .unwrap();
         }
-        assert!(node.damage_log(1, 250));
+        assert!(node.damage_log(250));
 
         let log = PartitionLog::new(
             partition,

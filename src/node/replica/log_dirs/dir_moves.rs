@@ -604,7 +604,7 @@ mod tests {
             led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
                 .unwrap();
         }
-        assert!(node.damage_log(1, 250));
+        assert!(node.damage_log(250));
 
         let led = node.partition(0);
         let replica_move = node.manager.start_move(led.name(), node.dirs[1]);

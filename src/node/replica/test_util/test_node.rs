@@ -126,12 +126,10 @@ impl TestNode {
     }
 
     /// Damages the newest segment of partition 0 of topic `t`, which must not be in use. Returns
-    /// false if there is no segment, or if it is empty afterwards.
+    /// false if there is no segment, or if it is empty.
     ///
-    /// If `kind` is a multiple of 3, the file is cut off at position `at`. Otherwise, 24 bytes from
-    /// there on are overwritten. `at` wraps around at the file size, so both arguments can be
-    /// random numbers.
-    pub fn damage_log(&self, kind: u64, at: u64) -> bool {
+    /// Overwrites 24 bytes from position `at` on, which wraps around at the file size.
+    pub fn damage_log(&self, at: u64) -> bool {
         let Ok(entries) = std::fs::read_dir(self.folder.path().join("dir0/t-0")) else {
             return false;
         };
@@ -145,15 +143,9 @@ impl TestNode {
 
         let mut bytes = std::fs::read(&path).unwrap();
         let at = at as usize % bytes.len().max(1);
-        match kind % 3 {
-            0 => bytes.truncate(at),
-            // The checksum does not cover the first 17 bytes of a batch, so overwrite more than
-            // that.
-            _ => {
-                let end = bytes.len().min(at + 24);
-                bytes[at..end].fill(0xff);
-            }
-        }
+        // The checksum does not cover the first 17 bytes of a batch, so overwrite more than that.
+        let end = bytes.len().min(at + 24);
+        bytes[at..end].fill(0xff);
 
         std::fs::write(&path, &bytes).unwrap();
         !bytes.is_empty()

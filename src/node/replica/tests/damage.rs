@@ -19,7 +19,7 @@ fn damaged_leader() -> TestNode {
         led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
             .unwrap();
     }
-    assert!(node.damage_log(1, 250));
+    assert!(node.damage_log(250));
     node
 }
 

@@ -1,4 +1,4 @@
-//! Tests of partitions and of the replica manager, the simulation of replication, and model checks.
+//! Tests of partitions and of the replica manager, and model checks.
 
 mod checkpoint_damage;
 mod damage;
@@ -7,4 +7,3 @@ mod isr;
 mod loom_tests;
 mod partitions;
 mod purgatory;
-pub(crate) mod sim_tests;

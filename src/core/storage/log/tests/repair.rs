@@ -1,4 +1,4 @@
-//! Tests of the replacement of segments. The simulation in `replica/repair` covers the choice of
+//! Tests of the replacement of segments. The tests in `replica/repair` cover the choice of
 //! batches.
 
 use std::io;

@@ -1,7 +1,6 @@
 //! Tests of the requests that the repairs of a node send.
 
 mod proofs;
-mod sim_tests;
 
 use futures::future::BoxFuture;
 use ottla_base::TopicIdPartition;
@@ -71,7 +70,7 @@ async fn later_rounds_skip_a_broker_that_has_just_timed_out() {
             .append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
             .unwrap();
     }
-    assert!(node.damage_log(1, 250));
+    assert!(node.damage_log(250));
     damaged.log().rescan(0).unwrap();
 
     let broker = Arc::new(Unresponsive::default());

@@ -2,6 +2,7 @@
 //! proof.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::{OnceLock, Weak};
 
@@ -13,10 +14,9 @@ use ottla_storage::batch::{BatchBuilder, BatchOptions, records};
 use ottla_storage::cleaner::{Cleanable, CleanerMemory};
 use ottla_storage::disk::{Disk, DiskOp, Faults};
 use ottla_storage::names::FileKind;
-use ottla_storage::{AbortedRange, Log, LogConfig, ReadBound, ReadOptions};
+use ottla_storage::{AbortedRange, Log, LogConfig, ReadBound, ReadError, ReadOptions};
 
 use crate::ReadRequest;
-use crate::repair::tests::sim_tests::read;
 use crate::repair::*;
 use crate::test_node::{TOPIC_ID, TestNode, partition};
 
@@ -55,6 +55,23 @@ impl Faults for ReadsDuringSwap {
         }
         Ok(())
     }
+}
+
+/// Returns the bytes of a read. Panics on a storage error.
+fn read(log: &Log, options: &ReadOptions<'_>) -> Result<Bytes, ReadError> {
+    let result = match log.read(options) {
+        Err(ReadError::Storage(error)) => panic!("{error}"),
+        result => result?,
+    };
+
+    let mut bytes = vec![0; result.records_bytes()];
+    if let Some(slice) = result.slice {
+        slice
+            .file
+            .read_exact_at(&mut bytes, slice.position)
+            .unwrap();
+    }
+    Ok(bytes.into())
 }
 
 /// Returns the size of the records that an empty follower receives.
@@ -203,7 +220,7 @@ impl Pair {
     fn response_of_source(&self, offset: i64) -> Response {
         let log = self.log(1);
         match read(&log, &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd)) {
-            Ok((records, _)) => Response::Records {
+            Ok(records) => Response::Records {
                 records,
                 high_watermark: log.high_watermark(),
             },
@@ -228,7 +245,7 @@ impl Pair {
         let log = self.log(0);
         let mut found = Vec::new();
         let mut offset = log.log_start_offset();
-        while let Ok((bytes, _)) = read(&log, &ReadOptions::new(offset, 1, ReadBound::LogEnd))
+        while let Ok(bytes) = read(&log, &ReadOptions::new(offset, 1, ReadBound::LogEnd))
             && let Ok(batch) = ottla_storage::batch::AnyBatch::parse(&bytes)
         {
             found.extend(
