@@ -119,7 +119,8 @@ super::rows! {
     /// documentation, "Application vs. OS Flush Management"; `docs/developing/repair.md`.
     SYNCED_RECORDS_SURVIVE_BLACKOUT,
     /// A repair replaces no committed record by an empty batch, even at the request of an operator.
-    /// `docs/developing/repair.md`: a single loss leaves an intact copy.
+    /// `docs/developing/repair.md`: a single loss leaves an intact copy, until retention or
+    /// DeleteRecords deletes the record on another replica.
     ONLY_UNCOMMITTED_RECORDS_ARE_DROPPED,
     /// The high watermark of a leader does not decrease within its epoch. KIP-207.
     HIGH_WATERMARK_IS_MONOTONIC,

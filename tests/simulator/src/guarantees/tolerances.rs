@@ -151,7 +151,8 @@ super::rows! {
     /// The checks of retention, compaction and fetched records end for a partition with an unclean
     /// election or a loss on all replicas, even if no record is lost. Their history cannot remove a
     /// committed record, as both events may (`unclean.leader.election.enable`; KIP-966,
-    /// motivation). Counts partitions.
+    /// motivation). They also end if a repair replaces records that another replica has deleted
+    /// (`docs/developing/repair-limits.md`). Counts partitions.
     RETENTION_IS_NOT_CHECKED_AFTER_LOSS,
     /// Objects remain of a topic that was deleted during faults. Apache Kafka deletes them in a
     /// single attempt of the running leader (`RemoteLogManager.stopPartitions`). The limits in

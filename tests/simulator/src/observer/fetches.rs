@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use anyhow::{Context as _, Result};
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::PartitionData;
+use ottla_base::ErrorCode;
 use ottla_base::ids::TopicIdPartition;
 use ottla_wire::messages::{FetchPartition, FetchRequest};
 use ottla_wire::{PartitionKey, TopicKey};
@@ -15,6 +16,9 @@ use ottla_wire::{PartitionKey, TopicKey};
 use super::logs::parse_batches;
 use super::{Batch, Exchange, Metadata};
 use crate::kernel::ProcessId;
+
+/// The replica id in the Fetch requests of a repair.
+const REPAIR_REPLICA_ID: i32 = -3;
 
 /// A partition in a Fetch response.
 pub struct FetchedPartition {
@@ -28,6 +32,19 @@ pub struct FetchedPartition {
     pub response: PartitionData,
     /// The complete batches in the response, up to the first one with a wrong checksum.
     pub batches: Vec<Batch>,
+}
+
+impl FetchedPartition {
+    /// Returns the log start offset of a replica that has already deleted the records that a repair
+    /// requests. For an offset beyond its log end, a replica reports `i64::MAX` in that field.
+    pub fn log_start_shown_to_repair(&self) -> Option<i64> {
+        let start = self.response.log_start_offset;
+        let is_deleted = self.replica_id == REPAIR_REPLICA_ID
+            && self.response.error_code == ErrorCode::OffsetOutOfRange.code()
+            && self.requested.fetch_offset < start
+            && start < i64::MAX;
+        is_deleted.then_some(start)
+    }
 }
 
 /// The partitions of each session, by the process of the broker and the session id.

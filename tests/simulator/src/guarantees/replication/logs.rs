@@ -110,12 +110,20 @@ impl History {
         if is_replacement {
             require!(
                 ONLY_UNCOMMITTED_RECORDS_ARE_DROPPED,
-                self.committed_at(header).is_none() || self.is_unchanged_marker(header),
+                !self.overlaps_retained_records(header) || self.is_unchanged_marker(header),
                 "{log} has replaced committed records by {batch}"
             );
             self.dropped.push(header.base_offset..header.next_offset());
         }
         Ok(())
+    }
+
+    /// Returns whether a batch shares an offset with committed records that no replica has deleted.
+    /// A repair can run before its replica has adopted the log start offset of the others.
+    fn overlaps_retained_records(&self, batch: &BatchHeader) -> bool {
+        self.committed_at(batch).is_some_and(|committed| {
+            committed.next_offset().min(batch.next_offset()) > self.log_start_max
+        })
     }
 
     fn is_unchanged_marker(&self, batch: &BatchHeader) -> bool {

@@ -260,6 +260,9 @@ impl Response<'_, '_> {
         let needs_leader = is_follower || version < FOLLOWER_FETCH_FROM;
         let epoch = requested.current_leader_epoch;
         let led_epoch = self.check_epoch(epoch, needs_leader, response.error_code)?;
+        if let Some(start) = fetched.log_start_shown_to_repair() {
+            self.record_log_start(start);
+        }
         if response.error_code != 0 {
             return Ok(());
         }

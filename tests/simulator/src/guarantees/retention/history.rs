@@ -119,7 +119,7 @@ pub struct History {
     pub topic: String,
     pub limits: Limits,
     /// False once committed records may be gone legitimately: after the deletion of the topic, an
-    /// unclean election, or a power loss of all replicas.
+    /// unclean election, a power loss of all replicas, or a repair that replaces deleted records.
     pub is_binding: bool,
     /// The records before this offset have expired, or were deleted on request.
     pub deleted_end: i64,

@@ -105,6 +105,7 @@ impl Check for Retention {
         self.check_owner(world, log, id)?;
         if !change.is_gone {
             self.check_removals(world, change, id)?;
+            self.detect_replacements(world, change, id)?;
             return self.record_appends(world, change, id);
         }
 
@@ -266,6 +267,34 @@ impl Retention {
                 LOCAL_DELETION_NEEDS_REMOTE_COPY.count();
             } else {
                 self.starts.justify(history, witness, &self.clocks, end)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a history if a repair has replaced records that another replica has deleted. Until its
+    /// own log start offset passes them, the node can serve the empty batches and the markers.
+    fn detect_replacements(
+        &mut self,
+        world: &World<'_>,
+        change: &LogChange,
+        id: TopicIdPartition,
+    ) -> Result<()> {
+        let has_loss = world.loss(change.log.node).is_some();
+        let Some(history) = self.histories.get_mut(&id).filter(|_| has_loss) else {
+            return Ok(());
+        };
+
+        for batch in change.added.iter().chain(&change.after_damage) {
+            let header = &batch.header;
+            let has_no_data = header.record_count == 0 || header.is_control();
+            if has_no_data
+                && header.base_offset < history.deleted_end
+                && let Some(entry) = history.entry_at(header.base_offset)
+                && !entry.contains(batch)?
+            {
+                RETENTION_IS_NOT_CHECKED_AFTER_LOSS.excuses(history.is_binding);
+                history.end_binding("the replacement of deleted records");
             }
         }
         Ok(())

@@ -98,6 +98,10 @@ impl Retention {
             check_follower_position(world, history, fetched)?;
         }
         let witness = Witness::on_node(world, node, fetched.id);
+        if let Some((witness, start)) = witness.zip(fetched.log_start_shown_to_repair()) {
+            // The repair may drop the records before this offset.
+            return self.starts.justify(history, witness, &self.clocks, start);
+        }
         let Some(witness) = witness.filter(|_| fetched.replica_id >= CONSUMER_ID) else {
             return Ok(());
         };
