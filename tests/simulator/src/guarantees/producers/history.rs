@@ -157,7 +157,9 @@ impl History {
     }
 
     pub fn record_log_starts(&mut self, exchange: &Exchange) {
-        for fetched in &exchange.fetched {
+        // The response to a repair can have `i64::MAX` as the log start offset, with an error.
+        let fetches = exchange.fetched.iter();
+        for fetched in fetches.filter(|it| it.response.log_start_offset < i64::MAX) {
             let start = self.log_starts.entry(fetched.id).or_default();
             *start = fetched.response.log_start_offset.max(*start);
         }
