@@ -89,6 +89,9 @@ super::rows! {
     SNAPSHOT_HAS_ONE_BATCH,
     /// After a correct OUT_OF_ORDER_SEQUENCE_NUMBER, a producer writes its batches again with a new
     /// epoch or id. The Java client bumps its epoch and retries (`TransactionManager.canRetry`).
+    /// A new id does not fence the old one, so a pending request with the old id may write the
+    /// second copy. Kafka's `SocketServer` also reads the next request after each response that it
+    /// has sent, even if the client has closed the connection meanwhile.
     DUPLICATE_AFTER_CORRECT_REFUSAL,
     /// A leader appends the retries of a producer that it has forgotten, possibly in another order.
     /// The documentation of `producer.id.expiration.ms` covers a last batch that has expired or

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use anyhow::Result;
 use kafka_protocol::messages::describe_producers_response::ProducerState;
@@ -58,13 +59,19 @@ pub struct Sequences {
     unanswered: BTreeMap<Endpoints, BTreeMap<u64, Vec<BatchKey>>>,
     /// The batches that were appended before the response to the previous request was written.
     pipelined: BTreeSet<EntryId>,
-    /// The lowest sequence number of each producer epoch that was refused as out of order, or
-    /// `None` if the leader could have avoided one of these refusals.
-    refusals: BTreeMap<(TopicIdPartition, i64, i16), Option<i32>>,
+    /// The refusals of each producer epoch, or `None` if the leader could have avoided one of them.
+    refusals: BTreeMap<(TopicIdPartition, i64, i16), Option<Refusals>>,
     /// The last batch of each producer before which its leader may have forgotten the producer.
     fresh_starts: BTreeMap<(TopicIdPartition, i64), EntryId>,
     /// The last batch with each record of a [`Stream`].
     records: BTreeMap<(TopicIdPartition, u64), EntryId>,
+}
+
+/// Summary of the OUT_OF_ORDER_SEQUENCE_NUMBER errors of one producer epoch.
+#[derive(Clone, Copy)]
+struct Refusals {
+    first_at: Duration,
+    lowest_sequence: i32,
 }
 
 impl Sequences {
@@ -229,17 +236,14 @@ impl Sequences {
     }
 
     fn tolerates_duplicate(&self, original: &Entry, duplicate: &Entry) -> bool {
-        let (id, epoch, sequence, _) = key_of(&original.header);
-        let refused = self.refusals.get(&(original.partition, id, epoch));
+        let producer = (original.partition, original.header.producer_id);
 
-        // A producer assigns new sequence numbers to the refused batch and all later ones.
-        let is_renumbered = refused.copied().flatten().is_some_and(|it| it <= sequence)
-            && (
-                duplicate.header.producer_id,
-                duplicate.header.producer_epoch,
-            ) != (id, epoch);
+        // A request with the old sequence numbers can still wait on a connection that the producer
+        // has closed, so the leader may append the renumbered batch first.
+        let is_renumbered = self.may_be_renumbered(original, duplicate)
+            || self.may_be_renumbered(duplicate, original);
 
-        if self.fresh_starts.get(&(original.partition, id)) > Some(&original.id) {
+        if self.fresh_starts.get(&producer) > Some(&original.id) {
             DUPLICATE_OF_FORGOTTEN_BATCH.count();
         } else if is_renumbered {
             DUPLICATE_AFTER_CORRECT_REFUSAL.count();
@@ -247,6 +251,20 @@ impl Sequences {
             return false;
         }
         true
+    }
+
+    /// Returns whether a correct refusal may have caused a producer to send `old` again as `new`.
+    /// It assigns new sequence numbers to the refused batch and all later ones.
+    fn may_be_renumbered(&self, old: &Entry, new: &Entry) -> bool {
+        let (id, epoch, sequence, _) = key_of(&old.header);
+        let refusals = self
+            .refusals
+            .get(&(old.partition, id, epoch))
+            .copied()
+            .flatten();
+
+        refusals.is_some_and(|it| it.lowest_sequence <= sequence && it.first_at <= new.appended_at)
+            && (new.header.producer_id, new.header.producer_epoch) != (id, epoch)
     }
 
     /// Checks the result of each batch with a producer id in a Produce response.
@@ -312,9 +330,13 @@ impl Sequences {
         let producer = (partition, header.producer_id, header.producer_epoch);
         let is_out_of_order = error == ErrorCode::OutOfOrderSequenceNumber;
         if is_out_of_order {
-            let sequence = Some(header.base_sequence);
-            let lowest = self.refusals.entry(producer).or_insert(sequence);
-            *lowest = sequence.min(*lowest);
+            let first = Refusals {
+                first_at: world.now,
+                lowest_sequence: header.base_sequence,
+            };
+            if let Some(refusals) = self.refusals.entry(producer).or_insert(Some(first)) {
+                refusals.lowest_sequence = refusals.lowest_sequence.min(header.base_sequence);
+            }
         }
 
         let Some(log) = served_log(world, node, partition) else {
