@@ -12,6 +12,7 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ottla_base::ErrorCode;
 use ottla_base::ids::{SHARE_GROUP_STATE_TOPIC, TopicIdPartition};
 use ottla_metadata::image::Partition;
+use ottla_wire::messages::FetchRequest;
 
 use super::history::{Entry, History, Outcome, Witness};
 use super::limits::Clocks;
@@ -224,7 +225,28 @@ impl LogStarts {
         Ok(())
     }
 
-    /// Records a log start offset that a leader has sent to a follower.
+    /// Records the log start offsets in the Fetch request of a follower. The leader uses them at
+    /// once, although its response may come much later or omit the partition.
+    pub fn fetch_received(&mut self, world: &World<'_>, request: &Request) -> Result<()> {
+        let fetch: FetchRequest = request.decode()?;
+        if !fetch.is_from_follower() {
+            return Ok(());
+        }
+
+        for requested in &fetch.partitions {
+            let Some(topic_id) = world.metadata.topic_id(&requested.key.topic) else {
+                continue;
+            };
+            let id = TopicIdPartition {
+                topic_id,
+                partition: requested.key.index,
+            };
+            self.inform((id, fetch.replica_id), requested.log_start_offset);
+        }
+        Ok(())
+    }
+
+    /// Records a log start offset that a follower has reported or received.
     pub fn inform(&mut self, follower: Replica, start: i64) {
         let known = self.known.entry(follower).or_default();
         *known = start.max(*known);

@@ -64,6 +64,8 @@ impl Check for Retention {
         self.clocks.update(world);
         if request.is(ApiKey::DeleteRecords) {
             self.starts.deletion_received(request)?;
+        } else if request.is(ApiKey::Fetch) && request.sender.node.is_some() {
+            self.starts.fetch_received(world, request)?;
         }
         Ok(())
     }
