@@ -351,6 +351,7 @@ impl Rewrite<'_> {
             return Err(out_of_order(&self.log.path(), first_offset));
         }
 
+        self.forget_transactions_at_deleted_gap(first_offset);
         self.open_replacements_up_to(batch.last_offset())?;
         self.open_segment_if_out_of_span(batch)?;
         let is_full = self
@@ -375,6 +376,18 @@ impl Rewrite<'_> {
         match apply_batch(&mut self.producers, header, bytes) {
             Some(aborted) => self.record_abort(aborted),
             None => Ok(()),
+        }
+    }
+
+    /// Forgets the open transactions if an offset gap precedes `offset`, and starts below the log
+    /// start offset.
+    ///
+    /// No replica serves deleted batches, so a repair omits the damaged ones. If one was a marker,
+    /// its transaction would block the last stable offset forever. All earlier records are deleted
+    /// too, and a transaction that continues is opened again by its next batch.
+    fn forget_transactions_at_deleted_gap(&mut self, offset: i64) {
+        if self.next_offset < offset.min(self.log.log_start_offset()) {
+            self.producers.retain_transactions(|_, _| false);
         }
     }
 
@@ -528,6 +541,8 @@ impl Rewrite<'_> {
     /// batches may be compacted differently than those of the old segments. Fails with
     /// [`CleanError::Aborted`] if the log was truncated or has lost one of them.
     pub fn finish(mut self, is_compacted_differently: bool) -> Result<usize> {
+        self.forget_transactions_at_deleted_gap(self.offsets.end);
+
         // Each old segment gets a replacement, even if no batch is left for it.
         self.open_replacements_up_to(i64::MAX)?;
         self.finish_segment()?;

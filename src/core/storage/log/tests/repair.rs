@@ -262,6 +262,32 @@ fn a_rewrite_does_not_restore_deleted_records() {
 }
 
 #[test]
+fn a_rewrite_that_omits_a_deleted_marker_leaves_no_transaction_open() {
+    // The marker at offset 1 is the last batch of its segment, or another batch follows it.
+    for segment_end in [2, 3] {
+        let bench = Bench::new(LogConfig::default());
+        let log = &bench.log;
+        data(&bench, 1, 0, 0, &["deleted"], true).unwrap();
+        end(&bench, 1, 1, EndTxn::Commit);
+        for _ in 2..segment_end {
+            bench.append(1000, &["kept"]);
+        }
+        log.delete_records_before(2).unwrap();
+
+        // After a crash, the rewrite replaces the producer state of the log.
+        log.record_skipped_damage();
+        let mut rewrite = log.rewrite(0..segment_end, 0).unwrap();
+        for offset in (0..segment_end).filter(|offset| *offset != 1) {
+            rewrite.copy(offset..offset + 1, false).unwrap();
+        }
+        rewrite.finish(false).unwrap();
+
+        bench.append(1000, &["later"]);
+        assert_eq!(log.last_stable_offset(), segment_end + 1);
+    }
+}
+
+#[test]
 fn a_truncation_cancels_a_rewrite() {
     let (bench, bases) = written();
     let mut rewrite = bench.log.rewrite(0..bases[1], 0).unwrap();
