@@ -467,7 +467,7 @@ super::rows! {
     /// A leader uploads only records below the last stable offset. KIP-405.
     ONLY_STABLE_RECORDS_ARE_UPLOADED,
     /// The objects of a readable remote segment exist, equal the committed log, and match their
-    /// metadata. KIP-405, KIP-1058.
+    /// metadata. They may lack batches below the log start offset. KIP-405, KIP-1058.
     REMOTE_SEGMENTS_ARE_COMPLETE,
     /// A retained record leaves the local disk only beyond the local retention, and after its
     /// remote copy is committed. A violation is reported as [`RECORDS_ARE_RETAINED`]. KIP-405.

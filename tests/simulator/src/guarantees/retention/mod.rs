@@ -383,8 +383,14 @@ impl Retention {
             match State::of(update.state) {
                 Some(State::CopyFinished) => {
                     let finished_by = (source, batch.header);
-                    self.remote
-                        .finish_copy(world, history, &update, finished_by)?;
+                    self.remote.finish_copy(
+                        world,
+                        history,
+                        &self.starts,
+                        &self.clocks,
+                        &update,
+                        finished_by,
+                    )?;
                 }
                 Some(State::DeleteStarted) => {
                     let lost_end = self.remote.start_deletion(history.id, update.id.id);

@@ -13,8 +13,9 @@ use ottla_storage::batch::BatchHeader;
 use ottla_storage::batch::control::EndTxn;
 use ottla_tier::format::records::{SegmentRecord, UpdateRecord};
 
-use super::history::{Entry, History, Outcome, Witness, is_replicated};
+use super::history::{Entry, History, Outcome, Witness, batch_with_base, is_replicated};
 use super::limits::Clocks;
+use super::log_start::LogStarts;
 use crate::guarantees::require;
 use crate::kernel::{Changes, InodeId, ROOT_INODE, Volume};
 use crate::observer::{World, parse_batches};
@@ -107,7 +108,9 @@ impl RemoteSegments {
     pub fn finish_copy(
         &mut self,
         world: &World<'_>,
-        history: &History,
+        history: &mut History,
+        starts: &LogStarts,
+        clocks: &Clocks,
         update: &UpdateRecord,
         finished_by: (TopicIdPartition, BatchHeader),
     ) -> Result<()> {
@@ -133,8 +136,24 @@ impl RemoteSegments {
         let path = format!("{}/{}", copy.directory, copy.objects[0]);
         let object = store.inode(store.find(ROOT_INODE, &path)?).file.written();
         let stored = parse_batches(object);
+
+        // A repair omits the damaged batches below the log start offset. The copy may be the first
+        // sign of that offset. If it is not justified, the comparison below fails.
+        let is_stored =
+            |entry: &Entry| batch_with_base(&stored, entry.batch.header.base_offset).is_some();
+        let mut entries = history.entries(copy.offsets()).iter();
+        let last_omitted = entries.rfind(|entry| !is_stored(entry));
+        let omitted_end = last_omitted.map(|entry| entry.batch.header.next_offset());
+        let witness = Witness::on_node(world, update.broker_id, history.id);
+        if let Some((end, witness)) = omitted_end.zip(witness) {
+            drop(starts.justify(history, witness, clocks, end));
+        }
+
         let entries = history.entries(copy.offsets());
-        let committed = entries.iter().map(|entry| &entry.batch);
+        let committed = entries
+            .iter()
+            .filter(|it| is_stored(it) || it.batch.header.next_offset() > history.deleted_end)
+            .map(|entry| &entry.batch);
         require!(
             REMOTE_SEGMENTS_ARE_COMPLETE,
             stored
