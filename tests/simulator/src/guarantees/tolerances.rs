@@ -81,6 +81,12 @@ super::rows! {
     /// A leader that has not applied a higher `min.insync.replicas` yet commits records that the
     /// ELR lacks. Kafka's `Partition.effectiveMinIsr` also uses the setting of the local log.
     ELR_AFTER_RAISED_MIN_ISR,
+    /// A follower keeps divergent records below the first leader epoch of a tiered leader. After a
+    /// crash, the leader's log start offset can be lower than that epoch, so the follower does not
+    /// delete them either. See Kafka's `LogLoader.load` and `LeaderEpochFileCache.endOffsetFor`,
+    /// and the limits in `docs/operating/tiered-storage.md`. The checks of retention still fail if
+    /// a replica serves or uploads such records.
+    DIVERGENCE_BEFORE_FIRST_EPOCH,
 
     // Producers and transactions.
 

@@ -63,12 +63,22 @@ impl Replication {
 
         let changed_logs = changes.inodes.iter().map(|inode| (volume, *inode));
         for log in changed_logs.filter_map(|id| world.logs.get(id)) {
-            let history = log.partition_id().and_then(|id| self.partitions.get(&id));
+            let history = log
+                .partition_id()
+                .and_then(|id| self.partitions.get_mut(&id));
             if let Some(entries) = self.checkpoints.take_new(world, log.id, LEADER_EPOCHS)
                 && is_written_by_node
                 && let Some(history) = history
             {
                 check_leader_epochs(history, log, &entries)?;
+
+                // A damaged entry can start after the end of the log.
+                if world.plan.is_tiered
+                    && let Some((_, start)) = entries.first().copied().and_then(parse_epoch)
+                    && start <= log.end_offset()
+                {
+                    history.first_epoch_start_max = history.first_epoch_start_max.max(start);
+                }
             }
         }
         Ok(())
@@ -114,14 +124,10 @@ impl Replication {
 
 /// Checks lines of the form `epoch start_offset` against the batches on both sides of each start.
 fn check_leader_epochs(history: &History, log: &Log, entries: &[&str]) -> Result<()> {
-    let parse = |line: &str| {
-        let (epoch, offset) = line.split_once(' ')?;
-        Some((epoch.parse::<i32>().ok()?, offset.parse::<i64>().ok()?))
-    };
     let epoch_at = |offset| Some(log.batch_at(offset)?.header.leader_epoch);
 
     let mut previous_epoch = None;
-    for (epoch, start) in entries.iter().copied().filter_map(parse) {
+    for (epoch, start) in entries.iter().copied().filter_map(parse_epoch) {
         let starts_there = epoch_at(start).is_none_or(|found| found == epoch);
         let before = previous_epoch.zip(epoch_at(start - 1));
         let is_exact = starts_there && before.is_none_or(|(listed, found)| listed == found);
@@ -137,4 +143,10 @@ fn check_leader_epochs(history: &History, log: &Log, entries: &[&str]) -> Result
         previous_epoch = (!is_damaged).then_some(epoch);
     }
     Ok(())
+}
+
+/// Parses a line of the form `epoch start_offset`.
+fn parse_epoch(line: &str) -> Option<(i32, i64)> {
+    let (epoch, offset) = line.split_once(' ')?;
+    Some((epoch.parse().ok()?, offset.parse().ok()?))
 }

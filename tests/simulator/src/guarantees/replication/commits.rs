@@ -52,7 +52,8 @@ impl History {
             return Ok(());
         };
         let is_outdated = last.header.leader_epoch < self.first_valid_epoch
-            || last.header.base_offset < self.log_start_max;
+            || last.header.base_offset < self.log_start_max
+            || last.header.next_offset() <= self.first_epoch_start_max;
         if is_outdated || self.is_truncated_since(node, since) {
             return Ok(());
         }

@@ -15,6 +15,7 @@ use ottla_storage::batch::BatchHeader;
 
 use super::brokers::Brokers;
 use super::isr::Progress;
+use crate::guarantees::tolerances::DIVERGENCE_BEFORE_FIRST_EPOCH;
 use crate::kernel::ProcessId;
 use crate::observer::{Batch, Log, LogId, Loss, Segment, World};
 
@@ -84,6 +85,9 @@ pub struct History {
     /// The highest high watermark and log start offset in any response.
     pub high_watermark_max: i64,
     pub log_start_max: i64,
+    /// With tiered storage, the highest offset at which the checkpointed leader epochs of a replica
+    /// have started. As a leader, that replica cannot detect an earlier divergence.
+    pub first_epoch_start_max: i64,
 
     /// The directories that have held a replica.
     pub log_ids: BTreeSet<LogId>,
@@ -111,6 +115,7 @@ impl History {
             high_watermarks: BTreeMap::new(),
             high_watermark_max: 0,
             log_start_max: 0,
+            first_epoch_start_max: 0,
             log_ids: BTreeSet::new(),
             truncated_at: BTreeMap::new(),
             followers: BTreeMap::new(),
@@ -188,7 +193,13 @@ impl History {
     /// offset, leaders no longer detect a divergence, and followers just delete the records.
     pub fn is_divergent(&self, batch: &BatchHeader) -> bool {
         let is_exempt = batch.base_offset < self.log_start_max || self.is_dropped(batch);
-        !is_exempt && self.committed_at(batch).is_some() && !self.is_committed(batch)
+        let differs = self.committed_at(batch).is_some() && !self.is_committed(batch);
+        !is_exempt && differs && !self.excuses_divergence(batch)
+    }
+
+    /// Returns whether a leader may have lacked the epoch of a divergent batch, and counts that.
+    pub fn excuses_divergence(&self, batch: &BatchHeader) -> bool {
+        DIVERGENCE_BEFORE_FIRST_EPOCH.excuses(batch.next_offset() <= self.first_epoch_start_max)
     }
 
     /// Returns all copies of the partition on a node.

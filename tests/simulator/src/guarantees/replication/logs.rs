@@ -164,7 +164,8 @@ impl History {
         let expected = written.and_then(|written| written.previous_epoch);
         require!(
             LOGS_MATCH,
-            expected.is_none_or(|epoch| epoch == previous.header.leader_epoch),
+            expected.is_none_or(|epoch| epoch == previous.header.leader_epoch)
+                || self.excuses_divergence(&previous.header),
             "{log} has appended {batch} after {previous}, but its leader after epoch {expected:?}"
         );
         Ok(())
