@@ -32,6 +32,10 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::kernel::{self, Kernel, ProcessId};
 use crate::{guarantees, observer};
 
+/// The target of the request logger, which is off unless `--log` names it. It can change the course
+/// of a seed: a logged request keeps the state of a closed connection alive until its response is
+/// ready, so the share sessions of that connection end later.
+const REQUEST_LOGGER: &str = "kafka::request::logger";
 /// Real time without a system call after which a thread is assumed to be in an endless loop.
 const STANDSTILL_MAX: Duration = Duration::from_secs(300);
 /// Number of times that a process may execute one log statement within a simulated second.
@@ -88,9 +92,15 @@ pub fn start(output: Output) {
         .map(|(_, level)| level)
         .chain(printed.default_level())
         .fold(LevelFilter::INFO, LevelFilter::max);
+
+    let mut enabled = Targets::new().with_default(max_level);
+    if !printed.iter().any(|(target, _)| target == REQUEST_LOGGER) {
+        enabled = enabled.with_target(REQUEST_LOGGER, LevelFilter::INFO);
+    }
+
     tracing_subscriber::registry()
         .with(Log { printed })
-        .with(max_level)
+        .with(enabled)
         .init();
     OUTPUT.get_or_init(|| output);
 
