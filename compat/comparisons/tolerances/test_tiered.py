@@ -1,22 +1,24 @@
-"""Objects that Apache Kafka leaves in remote storage after the deletion of their topic."""
+"""Tolerances that Apache Kafka shows with tiered storage."""
 
 import time
 from pathlib import Path
 
 import pytest
 
-from compat.comparisons.tolerances.kafka import OBSERVATION_S, stale_metadata, two_brokers
+from compat.comparisons.tolerances.kafka import HOUR_MS, OBSERVATION_S, stale_metadata, two_brokers
 from compat.lib import build, text_batches
-from compat.lib.cluster.requests import stays
+from compat.lib.cluster.requests import stays, succeeded
 from compat.lib.harness import eventually
 
 pytestmark = pytest.mark.slow
 
 METADATA_TOPIC = "__remote_log_metadata"
+TASK_INTERVAL = "remote.log.manager.task.interval.ms"
 SETTINGS = {
+    "log.flush.start.offset.checkpoint.interval.ms": HOUR_MS,
     "remote.log.storage.system.enable": "true",
     "remote.log.storage.manager.class.name": "GatedStore",
-    "remote.log.manager.task.interval.ms": 500,
+    TASK_INTERVAL: 500,
     "remote.log.metadata.manager.listener.name": "PLAINTEXT",
     "rlmm.config.remote.log.metadata.topic.num.partitions": 1,
     "rlmm.config.remote.log.metadata.topic.replication.factor": 1,
@@ -98,3 +100,48 @@ def test_objects_outlive_late_upload(cluster):
 
     eventually(lambda: not former.replica_dir(topic), "the former leader deletes its replica")
     stays(lambda: objects(cluster, topic), "the object exists", OBSERVATION_S)
+
+
+def test_divergence_before_first_epoch(ctx, cluster):
+    """After a crash, a leader has its old log start offset but not the epochs that retention has
+    removed. A follower with a divergent record before the first epoch keeps it and joins the ISR.
+    """
+    leader, follower = cluster[1], cluster[2]
+    topic = ctx.unique()
+    cluster.create(
+        topic, [2, 1], remote_storage_enable="true", segment_ms=HOUR_MS, retention_ms=HOUR_MS
+    )
+
+    # Only broker 2 has offset 0 in epoch 0.
+    (replication,) = cluster.links(1, 2)
+    replication.drop()
+    succeeded(follower.produce(topic, text_batches.encode(["divergent"]), acks=1))
+    follower.kill9()
+    replication.heal()
+    cluster.wait_for(topic, leader=1, epoch=1)
+
+    # Broker 1 commits offsets 0 and 1 in epoch 1, and retention deletes the first of them.
+    expired = text_batches.encode(["expired"], timestamp=int(time.time()) * 1000 - 2 * HOUR_MS)
+    assert cluster.append(topic, expired) == 0
+    cluster.write(topic, "new")
+    epochs = leader.replica_dir(topic) / "leader-epoch-checkpoint"
+    eventually(lambda: cluster.offsets(topic) == (1, 2), "retention applies", timeout_s=30)
+    eventually(lambda: leader.stored(topic) == ["new"], "the local segment is deleted")
+    eventually(lambda: epochs.read_text().splitlines()[2:] == ["1 1"], "the epochs are truncated")
+
+    # The task that restores the log start offset first runs before the remote log metadata is
+    # loaded. Its second run follows after this interval, by default 30 s.
+    leader.kill9()
+    leader.start({TASK_INTERVAL: HOUR_MS})
+    try:
+        assert cluster.offsets(topic) == (0, 2)
+
+        follower.start()
+        cluster.wait_for(topic, leader=1, isr=[1, 2])
+        assert follower.stored(topic) == ["divergent", "new"]
+        eventually(
+            lambda: follower.read(topic) == (["divergent", "new"], 0),
+            "a consumer reads the divergent record from the follower",
+        )
+    finally:
+        leader.restart({TASK_INTERVAL: SETTINGS[TASK_INTERVAL]})
