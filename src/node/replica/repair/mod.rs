@@ -76,7 +76,7 @@ const SLOW_RETRY: Duration = Duration::from_secs(30);
 /// Limit for the average traffic of rounds that repair nothing.
 const RETRY_BYTES_PER_MS: u64 = 10_000;
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
-/// Time for which a compacted log waits for an intact in-sync replica, before it reports its damage
+/// Time for which a log waits for an intact in-sync replica, before it reports an unmatched range
 /// as lost. The other replicas may still be catching up, or repairing their own logs.
 const SOURCE_WAIT_MS: i64 = 30_000;
 
@@ -510,9 +510,11 @@ impl Partition {
 
         // A rewrite puts markers for the open transactions into a dropped range. Each replica could
         // choose different markers, so only the leader drops the range, and the followers copy the
-        // result.
+        // result. A follower that reported the loss at once would have an operator drop it as well.
         let is_follower = state.leader != self.cluster.node_id;
         if is_follower && log.has_transactional_producers() {
+            let unsynced = outcome.lost.extract_if(.., |lost| is_unsynced(lost));
+            outcome.unmatched.extend(unsynced);
             return;
         }
 

@@ -33,7 +33,7 @@ use super::sources::{Batches, Found, Local, Sources, offsets_of};
 pub(super) struct Outcome {
     /// Offsets of which no replica has an intact copy.
     pub lost: Vec<Range<i64>>,
-    /// Damaged ranges to which neither rule applies.
+    /// Damaged ranges to which neither rule applies, or which the leader is expected to drop.
     pub unmatched: Vec<Range<i64>>,
     /// Whether a replica that may have the records did not respond, or the search for them is
     /// unfinished.

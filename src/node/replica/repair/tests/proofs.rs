@@ -1125,3 +1125,23 @@ fn a_hole_with_too_few_offsets_for_its_markers_waits_for_an_operator() {
     assert!(pair.log(0).damaged_ranges().is_empty());
     assert_eq!(pair.offsets(), [0, 1, 2, 3, 4]);
 }
+
+#[test]
+fn a_follower_waits_for_its_leader_to_drop_a_hole_before_it_reports_the_loss() {
+    let mut pair = Pair::new("delete");
+    let size = keyed(0, [0]).len();
+    for node in 0..2 {
+        pair.append_batch(node, &transactional(0, 0));
+        pair.append(node, 1..5);
+        pair.damage(node, 2 * size..3 * size);
+    }
+    pair.restart(0, 50 << 30);
+    assert!(pair.log(0).was_unsynced(2));
+
+    // This leader never drops the hole.
+    for lost in [vec![], vec![(2, 3)]] {
+        pair.repair_as_follower();
+        assert_eq!((pair.offsets(), pair.lost()), (vec![0, 1], lost));
+        pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
+    }
+}
