@@ -41,6 +41,15 @@ impl FileKind {
         Self::Snapshot,
     ];
 
+    /// The files of a segment without its producer snapshot, in the order in which they are
+    /// renamed.
+    pub const SEGMENT: [Self; 4] = [
+        Self::Log,
+        Self::OffsetIndex,
+        Self::TimeIndex,
+        Self::TxnIndex,
+    ];
+
     pub const fn suffix(self) -> &'static str {
         match self {
             Self::Log => ".log",

@@ -10,12 +10,14 @@
 
 #![deny(clippy::indexing_slicing)]
 
+use std::slice;
 use std::sync::Arc;
 
 use super::Log;
 use super::state::Writer;
 use crate::config::LogConfig;
 use crate::error::Result;
+use crate::names::FileKind;
 use crate::reads::Blocking;
 use crate::segment::{Segment, Segments, index_of};
 
@@ -216,6 +218,13 @@ impl Log {
             return Ok(());
         };
 
+        // Each of these segments is the oldest one for a moment.
+        if has_copies {
+            for segment in deletable.iter().skip(1) {
+                self.sync_snapshot(segment.base_offset())?;
+            }
+        }
+
         // Advance the start offsets before removing the files, so that readers do not access
         // missing segments.
         if has_copies {
@@ -229,14 +238,23 @@ impl Log {
 
         self.segments.set(kept.to_vec());
         self.retain_damaged_ranges(|range| range.segment_base >= first_kept.base_offset());
-        self.discard(deletable, now_ms)
+
+        // A power failure can undo any rename that is not synced. Recovery may then rebuild the
+        // producer state from the oldest segment, and needs its snapshot and all later segments.
+        if has_copies {
+            for segment in deletable {
+                // After a failure, the last step still renames the files, and returns its error.
+                drop(self.discard(slice::from_ref(segment), &FileKind::SEGMENT, now_ms));
+            }
+        }
+        self.discard(deletable, &FileKind::ALL, now_ms)
     }
 
-    /// Renames the files of removed segments and schedules their deletion.
-    pub(super) fn discard(&self, segments: &[Arc<Segment>], now_ms: i64) -> Result<()> {
+    /// Durably renames some files of removed segments, and schedules their deletion.
+    fn discard(&self, segments: &[Arc<Segment>], kinds: &[FileKind], now_ms: i64) -> Result<()> {
         let delay_ms = self.config.load().file_delete_delay_ms;
         for segment in segments {
-            let renamed = segment.mark_deleted()?;
+            let renamed = segment.mark_files_deleted(kinds)?;
             self.deferred_io
                 .unlink_later(self.disk(), renamed, now_ms, delay_ms);
         }

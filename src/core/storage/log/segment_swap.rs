@@ -28,14 +28,6 @@ use crate::error::{CleanError, Result};
 use crate::names::{CLEANED_SUFFIX, DELETED_SUFFIX, FileKind, SWAP_SUFFIX};
 use crate::segment::Segment;
 
-/// File types of a segment, in the order in which they are renamed.
-const FILES: [FileKind; 4] = [
-    FileKind::Log,
-    FileKind::OffsetIndex,
-    FileKind::TimeIndex,
-    FileKind::TxnIndex,
-];
-
 impl Log {
     /// Replaces the segments `old` by the finished `.cleaned` files with the ascending base offsets
     /// `bases`, unless the log was truncated since `truncations` was read.
@@ -215,7 +207,7 @@ impl Log {
 
         // Startup removes the old indexes only as long as the `.log.swap` file exists.
         for segment in old {
-            old_files.extend(segment.mark_files_deleted(&FILES)?);
+            old_files.extend(segment.mark_files_deleted(&FileKind::SEGMENT)?);
         }
         end_step();
 
@@ -317,7 +309,7 @@ impl Log {
 
     /// Replaces the suffix `from` by `to` in the names of the existing files of a segment.
     fn rename_files(&self, base_offset: i64, from: &str, to: &str) -> Result<()> {
-        for kind in FILES {
+        for kind in FileKind::SEGMENT {
             let plain = self.dir.file(kind, base_offset);
             let old = with_suffix(&plain, from);
             if old.exists() {

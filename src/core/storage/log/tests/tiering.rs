@@ -2,9 +2,12 @@
 
 use std::io;
 
+use parking_lot::Mutex;
+
 use super::power::Twin;
 use super::*;
 use crate::config::RemoteConfig;
+use crate::disk::{DiskOp, Faults};
 
 const PRODUCER: i64 = 7;
 const END: i64 = 30;
@@ -92,6 +95,52 @@ fn epochs_and_producers_of_remote_records_survive_a_power_failure() {
 
     let remains = twin.remains(dir.path(), 0);
     assert_has_prefix(&open(remains.path(), &tiered(), Checkpointed::NOTHING));
+}
+
+/// Collects the directories that a power failure leaves if it keeps only the last unsynced rename.
+#[derive(Default)]
+struct ReorderedRenames {
+    twin: Twin,
+    remains: Mutex<Vec<tempfile::TempDir>>,
+}
+
+impl Faults for ReorderedRenames {
+    fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
+        if matches!(op, DiskOp::Rename) {
+            let remains = self.twin.remains(path.parent().unwrap(), 0);
+            let file = remains.path().join(path.file_name().unwrap());
+            drop(std::fs::rename(&file, file.with_added_extension("deleted")));
+            self.remains.lock().push(remains);
+        }
+        self.twin.before(op, path)
+    }
+}
+
+#[test]
+fn producers_of_remote_records_survive_a_power_failure_during_local_retention() {
+    let dir = tempfile::tempdir().unwrap();
+    let renames = Arc::new(ReorderedRenames::default());
+    let disk = Disk::with_faults(dir.path(), renames.clone());
+    let log = try_open(disk, &tiered(), Checkpointed::NOTHING).unwrap();
+    for producer_id in 0..END {
+        let batch = built(idempotent(producer_id, 0, 0), 1000, &["0123456789"]);
+        committed(&log, produce(&log, batch, 0)).unwrap();
+    }
+    log.flush().unwrap();
+
+    // The first segment needs no snapshot, so it is removed before the power failures.
+    log.set_tiered_end(log.segments()[1].base_offset(), log.truncations());
+    log.apply_retention(2000).unwrap();
+    log.flush().unwrap();
+    renames.remains.lock().clear();
+
+    delete_all_local_records(&log);
+    let all_remains = std::mem::take(&mut *renames.remains.lock());
+    assert!(all_remains.len() > 5);
+    for remains in all_remains {
+        let recovered = open(remains.path(), &tiered(), Checkpointed::NOTHING);
+        assert_eq!(recovered.active_producers().len(), END as usize);
+    }
 }
 
 #[test]
