@@ -19,6 +19,10 @@ pub enum StorageError {
     #[error("log directory {0} is offline after a disk failure")]
     Offline(PathBuf),
 
+    /// The partition was deleted or moved, or the node is shutting down.
+    #[error("the log is closed")]
+    Closed,
+
     #[error("{path} is damaged: {what}")]
     Corrupt { path: PathBuf, what: String },
 

@@ -67,6 +67,7 @@ impl Log {
                 .change(|epochs| epochs.truncate_from_end(self.log_end_offset()));
         }
 
+        self.check_open(&writer)?;
         self.check_resources(self.copied_index_bytes(offset))?;
         self.segments.count_truncation();
         let outcome = self.cut_to(&mut writer, offset);
@@ -135,6 +136,15 @@ impl Log {
 
         let index_bytes = last.offset_index().size_bytes() + last.time_index().size_bytes();
         usize::try_from(index_bytes).unwrap_or(0)
+    }
+
+    /// Fails if the log is closed. A shutdown does not wait for the responses that a follower still
+    /// applies, and has already recorded the log end for the next start.
+    fn check_open(&self, _writer: &Writer) -> Result<()> {
+        if self.is_closed() {
+            return Err(StorageError::Closed);
+        }
+        Ok(())
     }
 
     /// Fails if there is too little disk space or there are too few file descriptors for a
@@ -226,6 +236,7 @@ impl Log {
         let _no_flush = self.flush_state.lock();
         let mut writer = self.lock_writer();
 
+        self.check_open(&writer)?;
         // No segment remains, so no index is copied.
         self.check_resources(0)?;
         self.segments.count_truncation();

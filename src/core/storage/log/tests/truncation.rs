@@ -26,6 +26,21 @@ fn damaged(between_segments: bool) -> (Bench, DamagedRange) {
 }
 
 #[test]
+fn a_closed_log_keeps_its_records() {
+    let (bench, bases) = written();
+    let end = bench.log.log_end_offset();
+    bench.log.close().unwrap();
+
+    for result in [
+        bench.log.truncate_to(bases[2]),
+        bench.log.truncate_fully_and_start_at(end + 1),
+    ] {
+        assert!(matches!(result, Err(crate::StorageError::Closed)));
+    }
+    assert_eq!(bench.log.log_end_offset(), end);
+}
+
+#[test]
 fn damage_is_forgotten_with_the_records_around_it() {
     for between_segments in [false, true] {
         for beside in [-3, -2, -1, 0, 1, 2, 3] {
