@@ -20,17 +20,32 @@ use crate::observer::{Batch, Log, LogChange};
 pub struct Compactions {
     /// The offsets of the records that a replica has removed.
     removed: BTreeSet<(TopicIdPartition, i64)>,
-    /// The highest epoch and base offset among the batches of each producer id. A marker counts
-    /// only with its epoch.
-    last_batches: BTreeMap<(TopicIdPartition, i64), (i16, Option<i64>)>,
+    /// The highest rank among the batches of each producer id, including truncated ones.
+    last_batches: BTreeMap<(TopicIdPartition, i64), Rank>,
+}
+
+/// Orders the batches of a producer id.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    producer_epoch: i16,
+    /// The base offset and the leader epoch, which identify a batch. `None` for a marker.
+    data: Option<(i64, i32)>,
+}
+
+impl Rank {
+    fn of(header: &BatchHeader) -> Self {
+        Self {
+            producer_epoch: header.producer_epoch,
+            data: (!header.is_control()).then_some((header.base_offset, header.leader_epoch)),
+        }
+    }
 }
 
 impl Compactions {
     /// Records a new batch of a partition.
     pub fn append(&mut self, id: TopicIdPartition, header: &BatchHeader) {
         if header.has_producer_id() {
-            let data_offset = (!header.is_control()).then_some(header.base_offset);
-            let new = (header.producer_epoch, data_offset);
+            let new = Rank::of(header);
             let last = self.last_batches.entry((id, header.producer_id));
             last.and_modify(|last| *last = new.max(*last))
                 .or_insert(new);
@@ -101,7 +116,7 @@ impl Compactions {
     ) -> Result<()> {
         let header = &old.header;
         let last = self.last_batches.get(&(history.id, header.producer_id));
-        let is_last = last == Some(&(header.producer_epoch, Some(header.base_offset)));
+        let is_last = !header.is_control() && last == Some(&Rank::of(header));
         let is_active = clocks.age_ms(header.max_timestamp) < history.limits.producer_expiration_ms;
 
         require!(
