@@ -142,9 +142,8 @@ impl Round<'_> {
     pub fn run(&mut self) {
         // The damage may have been a read error that has ended. If this scan fails, the rewrite
         // fails too.
-        for loss in &self.accepted {
-            drop(self.log.rescan(loss.offsets.start));
-        }
+        let accepted = self.accepted.iter().map(|loss| loss.offsets.start);
+        drop(self.log.rescan_all(accepted));
 
         self.attempt(Self::confirm_gaps);
         let is_start_confirmed = self.attempt(Self::confirm_start).is_some();

@@ -25,7 +25,7 @@
 
 mod lost;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -192,11 +192,10 @@ impl Log {
 
         // The replay may have found new damage, but has added it only to the local copy of the
         // ranges. Scanning those segments again publishes it.
-        for range in damaged_ranges.iter() {
-            if !known_ranges.contains(range) {
-                self.rescan(range.segment_base)?;
-            }
-        }
+        let new_ranges = damaged_ranges
+            .iter()
+            .filter(|range| !known_ranges.contains(range));
+        self.rescan_all(new_ranges.map(|range| range.segment_base))?;
         if producers.has_skipped_damage {
             self.record_skipped_damage();
         }
@@ -247,13 +246,26 @@ impl Log {
 
     /// Scans the segment that contains `offset` again, and updates [`Log::damaged_ranges`]. Blocks.
     pub fn rescan(&self, offset: i64) -> crate::error::Result<()> {
+        self.rescan_all([offset])
+    }
+
+    /// Like [`Log::rescan`], for several offsets. Each segment is scanned once, because a power
+    /// failure can leave hundreds of damaged ranges in it. Returns the first error, after it has
+    /// tried all segments.
+    pub fn rescan_all(&self, offsets: impl IntoIterator<Item = i64>) -> crate::error::Result<()> {
+        let mut offsets = offsets.into_iter().peekable();
+        if offsets.peek().is_none() {
+            return Ok(());
+        }
         self.replace_missing_files()?;
 
         let segments = self.segments.load_full();
-        match segments.get(index_of(&segments, offset)) {
-            Some(segment) => self.record_damaged_ranges(segment, Scope::All),
-            None => Ok(()),
+        let indexes: BTreeSet<_> = offsets.map(|offset| index_of(&segments, offset)).collect();
+        let mut result = Ok(());
+        for segment in indexes.into_iter().filter_map(|index| segments.get(index)) {
+            result = result.and(self.record_damaged_ranges(segment, Scope::All));
         }
+        result
     }
 }
 
