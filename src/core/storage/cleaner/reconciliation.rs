@@ -60,7 +60,12 @@ impl Log {
         // The active segment cannot be replaced, so all records must be in completed segments.
         self.roll_now(now_ms)?;
         let end = self.log_end_offset();
-        self.rewrite_before(end, || pass.run(end))
+        self.rewrite_before(end, || pass.run(end))?;
+
+        // A move to another log directory may have copied records that this pass, or an interrupted
+        // one, has removed.
+        self.count_truncation();
+        Ok(())
     }
 
     /// Returns the timestamp of the newest record, but at most the time of the last write. `None`

@@ -218,6 +218,11 @@ impl Log {
         self.segments.truncations()
     }
 
+    /// Counts a change of existing records as a truncation, so that a copy starts again.
+    pub(crate) fn count_truncation(&self) {
+        self.segments.count_truncation();
+    }
+
     /// Removes all records and starts an empty log at `offset`. Used if the leader has already
     /// deleted the records that this follower needs next.
     pub fn truncate_fully_and_start_at(&self, offset: i64) -> Result<()> {

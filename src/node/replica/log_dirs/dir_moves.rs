@@ -710,6 +710,30 @@ mod tests {
     }
 
     #[test]
+    fn the_copy_does_not_keep_records_that_a_reconciliation_removes() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        for _ in 0..2 {
+            led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+        }
+
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let replica_move = replica_move.unwrap().unwrap();
+        let original = led.log();
+        while replica_move.copy_chunk(&original).unwrap() {}
+
+        led.reconcile(&original, [1, i64::MAX].into_iter(), 0)
+            .unwrap();
+        let size_bytes = original.size_bytes();
+        assert!(size_bytes < replica_move.future.size_bytes());
+
+        assert!(replica_move.run().unwrap());
+        assert_eq!(led.log().size_bytes(), size_bytes);
+    }
+
+    #[test]
     fn the_copy_is_truncated_with_the_original() {
         let mut node = TestNode::new(2);
         let mut led = partition(&[NODE_ID, 2], &[NODE_ID, 2]);

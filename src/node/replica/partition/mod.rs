@@ -38,6 +38,7 @@ use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition};
 use ottla_metadata::image;
 use ottla_metadata::image::topics::NO_LEADER;
 use ottla_storage::batch::{ValidBatch, ValidationRules};
+use ottla_storage::cleaner::CleanError;
 use ottla_storage::{
     AppendInfo, AppendOrigin, Blocking, Log, ProducerSummary, TransactionStart, VerificationGuard,
 };
@@ -389,6 +390,25 @@ impl Partition {
             self.log.store(to.clone());
         }
         Ok(is_replaced)
+    }
+
+    /// Calls [`Log::reconcile`]. Fails if a move has replaced `log` meanwhile, because its copy may
+    /// still have the removed records. Blocks.
+    pub(crate) fn reconcile(
+        &self,
+        log: &Arc<Log>,
+        retained: impl Iterator<Item = i64>,
+        now_ms: i64,
+    ) -> Result<(), CleanError> {
+        log.reconcile(retained, now_ms)?;
+
+        // This waits for a replacement in progress. A later one starts its copy again.
+        let _role = self.read_role();
+        if Arc::ptr_eq(log, &self.log()) {
+            Ok(())
+        } else {
+            Err(CleanError::Aborted)
+        }
     }
 
     /// Takes the read lock of `role` for a short time. Does not queue behind a pending write lock,

@@ -247,6 +247,7 @@ impl Fetcher {
         );
 
         let (sender, receiver) = mpsc::channel(1);
+        let replica = partition.clone();
         let log = partition.log();
         let now_ms = self.cluster.wall_ms();
         let removal = spawn_blocking(move || {
@@ -256,7 +257,7 @@ impl Fetcher {
                 log.raise_high_watermark(start);
                 drop(log.delete_records_before(start.min(log.high_watermark())));
             }
-            log.reconcile(LeaderOffsets::new(receiver), now_ms)
+            replica.reconcile(&log, LeaderOffsets::new(receiver), now_ms)
         });
         let read_result = self
             .send_chunks(connection, fetch, first_chunk, sender)

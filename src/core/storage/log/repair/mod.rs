@@ -605,7 +605,7 @@ impl Rewrite<'_> {
         };
 
         log.exchange_kept_segments(&self.old, &kept, &self.bases, self.truncations, self.now_ms)?;
-        if is_compacted_differently {
+        if is_compacted_differently || has_filled_gap || has_requested_batches {
             // A move to another log directory must not combine the old batches with the new ones.
             log.segments.count_truncation();
         }
