@@ -238,7 +238,12 @@ impl Move {
 
             let local_start = current.local_start_offset();
             let error = match self.copy_and_replace(&current, truncations) {
-                Ok(Step::Again) => continue,
+                Ok(Step::Again) if current.truncations() != truncations => continue,
+                // The original ends in an offset gap, which only its next append closes.
+                Ok(Step::Again) => {
+                    std::thread::sleep(PAUSE_MAX);
+                    continue;
+                }
                 Ok(Step::Done) => return Ok(true),
                 Ok(Step::Aborted) => return Ok(false),
                 Err(error) => error,
