@@ -418,10 +418,12 @@ impl Broker {
         // The metadata thread must have ended before its log is closed.
         let log_dirs = self.log_dirs;
         let metadata_thread = self.metadata_thread;
+        let replicas = self.node.replicas.clone();
         let closed = spawn_blocking(move || {
             if metadata_thread.join().is_err() {
                 error!("metadata log thread panicked");
             }
+            replicas.interrupt_moves();
             log_dirs.close(broker_epoch)
         });
 

@@ -72,6 +72,13 @@ impl LogDirs {
         Ok(future)
     }
 
+    /// Rejects further appends to all copies. Their files stay.
+    pub fn close_future_logs(&self) {
+        for future in self.future_logs() {
+            future.close_for_appends();
+        }
+    }
+
     fn target_dir(&self, id: Uuid) -> Result<&Arc<LogDir>> {
         self.dir(id)
             .ok_or_else(|| StorageError::Directory(format!("there is no log directory {id}")))

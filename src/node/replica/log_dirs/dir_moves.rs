@@ -141,6 +141,13 @@ impl ReplicaManager {
         moves
     }
 
+    /// Interrupts all moves for a shutdown, and waits for one that is replacing its original. A log
+    /// must not enter a directory that is already closed. The next start resumes them. Blocks.
+    pub fn interrupt_moves(&self) {
+        let _changes = self.changes.lock();
+        self.dirs.close_future_logs();
+    }
+
     /// Cancels the move of a deleted partition.
     pub(crate) fn cancel_move(&self, name: &TopicPartition) {
         let Some(future) = self.dirs.future_log(name) else {
@@ -736,6 +743,24 @@ mod tests {
 
         assert!(replica_move.run().unwrap());
         assert_eq!(led.log().size_bytes(), size_bytes);
+    }
+
+    #[test]
+    fn an_interrupted_move_replaces_nothing_and_resumes_after_the_restart() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
+            .unwrap();
+
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        node.manager.interrupt_moves();
+        assert!(!replica_move.unwrap().unwrap().run().unwrap());
+        assert_eq!(led.log().dir_id(), node.dirs[0]);
+
+        drop(led);
+        node.restart(node.image.clone());
+        assert_eq!(node.manager.resume_moves().len(), 1);
     }
 
     #[test]
