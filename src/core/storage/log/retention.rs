@@ -10,7 +10,6 @@
 
 #![deny(clippy::indexing_slicing)]
 
-use std::slice;
 use std::sync::Arc;
 
 use super::Log;
@@ -20,6 +19,9 @@ use crate::error::Result;
 use crate::names::FileKind;
 use crate::reads::Blocking;
 use crate::segment::{Segment, Segments, index_of};
+
+/// Maximum number of segments that retention removes while appends wait. Each one needs a sync.
+const SEGMENTS_PER_STEP_MAX: usize = 16;
 
 /// Reason for a failed deletion of records.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +73,18 @@ impl Log {
 
         self.check_before_retention(&config, now_ms)?;
 
+        let mut removed = 0;
+        loop {
+            let count = self.remove_expired(&config, now_ms)?;
+            removed += count;
+            if count < SEGMENTS_PER_STEP_MAX {
+                return Ok(u32::try_from(removed).unwrap_or(u32::MAX));
+            }
+        }
+    }
+
+    /// Removes up to [`SEGMENTS_PER_STEP_MAX`] expired segments, and returns their number.
+    fn remove_expired(&self, config: &LogConfig, now_ms: i64) -> Result<usize> {
         let mut writer = self.lock_writer();
         if self.is_closed() {
             return Ok(0);
@@ -82,8 +96,8 @@ impl Log {
         }
 
         let segments = self.segments.load_full();
-        let expired = self.count_expired(&segments, &config, now_ms)?;
-        let needs_copies = self.needs_remote_copies(&config);
+        let expired = self.count_expired(&segments, config, now_ms)?;
+        let needs_copies = self.needs_remote_copies(config);
         let deletable = if needs_copies {
             if expired == segments.len() {
                 self.roll_to_copy(&mut writer, now_ms)?;
@@ -92,6 +106,7 @@ impl Log {
         } else {
             expired
         };
+        let deletable = deletable.min(SEGMENTS_PER_STEP_MAX);
         if deletable == 0 {
             return Ok(0);
         }
@@ -102,7 +117,7 @@ impl Log {
             self.roll_to_remove(&mut writer, now_ms)?;
         }
         self.remove_oldest(&writer, needs_copies, deletable, now_ms)?;
-        Ok(u32::try_from(deletable).unwrap_or(u32::MAX))
+        Ok(deletable)
     }
 
     /// Replaces missing files and corrects wrong timestamps, on which retention would otherwise
@@ -223,6 +238,8 @@ impl Log {
             for segment in deletable.iter().skip(1) {
                 self.sync_snapshot(segment.base_offset())?;
             }
+            // Recovery may have replaced the snapshots without a sync of the directory.
+            self.disk().sync_dir(&self.dir.path())?;
         }
 
         // Advance the start offsets before removing the files, so that readers do not access
@@ -238,28 +255,31 @@ impl Log {
 
         self.segments.set(kept.to_vec());
         self.retain_damaged_ranges(|range| range.segment_base >= first_kept.base_offset());
-
-        // A power failure can undo any rename that is not synced. Recovery may then rebuild the
-        // producer state from the oldest segment, and needs its snapshot and all later segments.
-        if has_copies {
-            for segment in deletable {
-                // After a failure, the last step still renames the files, and returns its error.
-                drop(self.discard(slice::from_ref(segment), &FileKind::SEGMENT, now_ms));
-            }
-        }
-        self.discard(deletable, &FileKind::ALL, now_ms)
+        self.discard(deletable, now_ms)
     }
 
-    /// Durably renames some files of removed segments, and schedules their deletion.
-    fn discard(&self, segments: &[Arc<Segment>], kinds: &[FileKind], now_ms: i64) -> Result<()> {
+    /// Renames the files of removed segments and schedules their deletion.
+    ///
+    /// A power failure can undo any rename that is not synced. Each segment is therefore removed
+    /// durably before the next one, which could have the marker of its transaction. Its snapshot
+    /// follows, because recovery may replay the oldest segment.
+    fn discard(&self, segments: &[Arc<Segment>], now_ms: i64) -> Result<()> {
         let delay_ms = self.config.load().file_delete_delay_ms;
-        for segment in segments {
+        let mark_deleted = |segment: &Segment, kinds: &[FileKind]| -> Result<()> {
             let renamed = segment.mark_files_deleted(kinds)?;
             self.deferred_io
                 .unlink_later(self.disk(), renamed, now_ms, delay_ms);
-        }
+            Ok(())
+        };
 
-        self.disk().sync_dir(&self.dir.path())
+        // The log no longer has these segments, so a failed sync must not leave their files behind.
+        let mut synced = Ok(());
+        for segment in segments {
+            mark_deleted(segment, &FileKind::SEGMENT)?;
+            synced = synced.and(self.disk().sync_dir(&self.dir.path()));
+            mark_deleted(segment, &[FileKind::Snapshot])?;
+        }
+        synced
     }
 
     /// Advances the log start offset, which never decreases.

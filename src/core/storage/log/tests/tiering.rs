@@ -144,6 +144,32 @@ fn producers_of_remote_records_survive_a_power_failure_during_local_retention() 
 }
 
 #[test]
+fn a_power_failure_during_retention_leaves_no_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    let renames = Arc::new(ReorderedRenames::default());
+    let disk = Disk::with_faults(dir.path(), renames.clone());
+    let config = Arc::new(small());
+    let log = try_open(disk, &config, Checkpointed::NOTHING).unwrap();
+    for sequence in 0..130 {
+        write(&log, sequence).unwrap();
+    }
+    log.flush().unwrap();
+    renames.remains.lock().clear();
+
+    // There are more segments than retention removes in one step.
+    let count = log.segments().len();
+    assert!(count > 16);
+    assert_eq!(log.apply_retention(i64::MAX).unwrap() as usize, count);
+
+    for remains in std::mem::take(&mut *renames.remains.lock()) {
+        let recovered = open(remains.path(), &config, Checkpointed::NOTHING);
+        for [segment, next] in recovered.segments().array_windows() {
+            assert_eq!(segment.next_offset().unwrap(), next.base_offset());
+        }
+    }
+}
+
+#[test]
 fn a_lost_snapshot_is_rebuilt_before_its_records_are_deleted() {
     for is_damaged in [false, true] {
         let dir = tempfile::tempdir().unwrap();
