@@ -217,8 +217,8 @@ impl Log {
     }
 
     /// Removes all records, and continues after `prefix`, whose records from `log_start` on are in
-    /// remote storage. After a crash, the log is either complete or empty at its log start offset.
-    /// Fails without a change if the producer snapshot is invalid.
+    /// remote storage. After a crash, the log either has its first segments, or is empty at its log
+    /// start offset. Fails without a change if the producer snapshot is invalid.
     pub fn restart_after(&self, log_start: i64, prefix: &LogPrefix) -> Result<()> {
         let path = self.dir.file(FileKind::Snapshot, prefix.end_offset);
         ProducerState::from_snapshot(&prefix.producer_snapshot, prefix.end_offset)

@@ -282,7 +282,13 @@ impl Log {
 
     /// Durably deletes the files of all segments, and all producer snapshots.
     fn unlink_all_segments(&self) -> Result<()> {
-        self.unlink_now(&self.segments.load_full())?;
+        // After a power failure, the remaining segments must have no gap, and the first one needs
+        // its snapshot, which has the producers of the remote records.
+        for segment in self.segments.load_full().iter().rev() {
+            self.unlink_files(segment, &FileKind::SEGMENT)?;
+            self.disk().sync_dir(&self.dir.path())?;
+        }
+
         // The snapshot of the last shutdown belongs to no segment, and may have the offset of the
         // next one.
         for snapshot in offsets_of(&self.dir, FileKind::Snapshot)? {
@@ -389,11 +395,16 @@ impl Log {
     /// crash leaves no gap.
     fn unlink_now(&self, segments: &[Arc<Segment>]) -> Result<()> {
         for segment in segments.iter().rev() {
-            // Indexes without their `.log` file would count as damage after a crash.
-            for kind in FileKind::ALL.into_iter().rev() {
-                let path = self.dir.file(kind, segment.base_offset());
-                self.disk().remove(&path)?;
-            }
+            self.unlink_files(segment, &FileKind::ALL)?;
+        }
+        Ok(())
+    }
+
+    fn unlink_files(&self, segment: &Segment, kinds: &[FileKind]) -> Result<()> {
+        // Indexes without their `.log` file would count as damage after a crash.
+        for kind in kinds.iter().rev() {
+            let path = self.dir.file(*kind, segment.base_offset());
+            self.disk().remove(&path)?;
         }
         Ok(())
     }
