@@ -169,6 +169,7 @@ fn remove_stray_snapshots(
         .map(|segment| segment.base_offset())
         .collect();
     let newest = snapshots.range(..=end).next_back().copied();
+    let has_lost_records = snapshots.last().is_some_and(|offset| *offset > end);
 
     for offset in snapshots.clone() {
         let is_of_last_shutdown =
@@ -178,6 +179,11 @@ fn remove_stray_snapshots(
             partition_dir.disk.remove(&path)?;
             snapshots.remove(&offset);
         }
+    }
+
+    // Other records will take these offsets, so a power failure must not restore their snapshot.
+    if has_lost_records {
+        partition_dir.disk.sync_dir(&partition_dir.path())?;
     }
     Ok(())
 }

@@ -234,6 +234,22 @@ fn check_times(
     }
 }
 
+#[test]
+fn a_snapshot_of_lost_records_does_not_return_after_a_power_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let twin = Arc::new(Twin::default());
+    let log = live_on(dir.path(), twin.clone());
+    produce(&log, batch_of(0, &["value"]), 0).unwrap();
+    log.close().unwrap();
+
+    let name = crate::names::FileKind::Snapshot.file_name(100);
+    std::fs::write(dir.path().join(&name), b"").unwrap();
+    twin.before(DiskOp::SyncDir, dir.path()).unwrap();
+
+    drop(live_on(dir.path(), twin.clone()));
+    assert!(!twin.remains(dir.path(), 0).path().join(name).exists());
+}
+
 /// An append may roll the log during a flush. The flush must not report records of the new segment
 /// as durable, because it did not sync that file.
 #[test]
