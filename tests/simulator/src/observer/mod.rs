@@ -30,6 +30,7 @@ use anyhow::Result;
 pub use self::fetches::FetchedPartition;
 pub use self::logs::{Batch, Cause, Log, LogChange, LogId, Logs, Segment, parse_batches};
 pub use self::metadata::{Commit, Metadata, QuorumState, Voter, elects_outsider, proposed_voters};
+pub use self::produces::ProducedPartition;
 pub use self::wire::{Exchange, Request};
 use self::wire::{Message, Wire};
 use crate::cluster::Cluster;

@@ -14,6 +14,7 @@ use kafka_protocol::messages::{ApiKey, DescribeProducersResponse};
 use ottla_base::ErrorCode;
 use ottla_base::ids::{TopicIdPartition, is_internal_topic};
 use ottla_storage::batch::BatchHeader;
+use ottla_wire::TopicKey;
 use ottla_wire::messages::ProduceRequest;
 
 use super::history::{Entry, EntryId, History, copy_in, served_log};
@@ -24,7 +25,7 @@ use crate::guarantees::tolerances::{
 };
 use crate::kernel::{Endpoints, ProcessId};
 use crate::load::{LEDGER_TOPIC, Stream};
-use crate::observer::{Batch, Exchange, Log, Request, World};
+use crate::observer::{Batch, Exchange, Log, ProducedPartition, Request, World};
 
 /// Number of batches of each producer whose retries a leader recognizes.
 const RETAINED_BATCHES: usize = 5;
@@ -282,6 +283,7 @@ impl Sequences {
         for sent in &exchange.produced {
             let header = sent.batch.header;
             let result = &sent.response;
+            self.record_refusal(world, sent);
             let Some(partition) = sent.id.filter(|_| header.has_producer_id()) else {
                 continue;
             };
@@ -316,6 +318,40 @@ impl Sequences {
         Ok(())
     }
 
+    /// Records a result if it is OUT_OF_ORDER_SEQUENCE_NUMBER. A name that several topics have had
+    /// stands for the current one.
+    fn record_refusal(&mut self, world: &World<'_>, sent: &ProducedPartition) {
+        let result = &sent.response;
+        if ErrorCode::from_code(result.error_code) != Some(ErrorCode::OutOfOrderSequenceNumber) {
+            return;
+        }
+
+        let topic_id = match &sent.topic {
+            TopicKey::Id(id) => Some(*id),
+            TopicKey::Name(name) => {
+                let current = world.metadata.image().topics.by_name(name.as_str());
+                sent.id.map(|id| id.topic_id).or(current.map(|it| it.id))
+            }
+        };
+        let Some(topic_id) = topic_id else {
+            return;
+        };
+        let partition = TopicIdPartition {
+            topic_id,
+            partition: result.index,
+        };
+
+        let header = &sent.batch.header;
+        let producer = (partition, header.producer_id, header.producer_epoch);
+        let first = Refusals {
+            first_at: world.now,
+            lowest_sequence: header.base_sequence,
+        };
+        if let Some(refusals) = self.refusals.entry(producer).or_insert(Some(first)) {
+            refusals.lowest_sequence = refusals.lowest_sequence.min(header.base_sequence);
+        }
+    }
+
     /// Checks that the producer state justifies an error.
     fn check_refusal(
         &mut self,
@@ -329,15 +365,6 @@ impl Sequences {
         let node = exchange.request.receiver;
         let producer = (partition, header.producer_id, header.producer_epoch);
         let is_out_of_order = error == ErrorCode::OutOfOrderSequenceNumber;
-        if is_out_of_order {
-            let first = Refusals {
-                first_at: world.now,
-                lowest_sequence: header.base_sequence,
-            };
-            if let Some(refusals) = self.refusals.entry(producer).or_insert(Some(first)) {
-                refusals.lowest_sequence = refusals.lowest_sequence.min(header.base_sequence);
-            }
-        }
 
         let Some(log) = served_log(world, node, partition) else {
             return Ok(());
