@@ -150,14 +150,19 @@ impl ShareFetchState {
             return Ok(vec![true; results.len()]);
         }
 
+        // The session may have ended while the request waited, for example because an earlier
+        // connection of the member has closed. As in Kafka, the request still succeeds. An error
+        // would discard the acquired records, and each would lose a delivery attempt.
+        let mut sessions = self.sessions.lock();
+        let Some(session) = sessions.by_member.get_mut(member) else {
+            return Ok(vec![true; results.len()]);
+        };
+
         // `fetch` advanced the session to the next epoch when this request arrived. Any other epoch
         // means that another request has used the session while this one waited for records.
-        let mut sessions = self.sessions.lock();
-        let session = sessions
-            .by_member
-            .get_mut(member)
-            .filter(|session| session.epoch == next_epoch(epoch))
-            .ok_or(ErrorCode::InvalidShareSessionEpoch)?;
+        if session.epoch != next_epoch(epoch) {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
 
         let mut is_included = Vec::with_capacity(results.len());
         for (id, result) in results {
@@ -590,6 +595,32 @@ mod tests {
             Err(ErrorCode::ShareSessionNotFound)
         );
         assert_eq!(open(&connection(), "b"), Ok(vec![0]));
+    }
+
+    #[tokio::test]
+    async fn a_waiting_fetch_succeeds_after_its_session_has_ended() {
+        let shares = shares(10);
+        let first = connection();
+        let second = connection();
+        let a = member("a");
+
+        // The member continues its session on a new connection before the old one closes.
+        shares.fetch(&first, &a, request(0, &[0], &[])).unwrap();
+        shares.fetch(&second, &a, request(1, &[], &[])).unwrap();
+        drop(first);
+
+        let result = PartitionResult {
+            has_records: true,
+            is_error: false,
+        };
+        assert_eq!(
+            shares.record_results(&a, 1, &[(partition(0), result)]),
+            Ok(vec![true])
+        );
+        assert_eq!(
+            shares.accept_epoch(&a, 2),
+            Err(ErrorCode::ShareSessionNotFound)
+        );
     }
 
     #[tokio::test]
