@@ -170,8 +170,13 @@ impl Log {
         let is_expired = |segment: &Segment| is_too_old(segment, config, now_ms);
         let segments = self.segments.load_full();
         for segment in segments.iter().filter(|segment| segment.size_bytes() > 0) {
-            if is_expired(segment)? {
-                segment.check_largest_timestamp()?;
+            // If a sector is unreadable, the index decides. No repair replaces a segment below the
+            // log start offset, so the error would stop retention forever.
+            if is_expired(segment)?
+                && let Err(error) = segment.check_largest_timestamp()
+                && !error.is_damage()
+            {
+                return Err(error);
             }
             // The check may have raised the timestamp.
             if !is_expired(segment)? {

@@ -52,6 +52,23 @@ fn damaged_batches_below_the_recovery_point_are_not_served() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn retention_removes_an_expired_segment_with_a_bad_sector() {
+    let (mut bench, bases) = written();
+    restart_with_damage(&mut bench, bases[1], "log", |_| {});
+    bench.log.release();
+
+    // No process has memory at the lowest addresses, so each read fails with EIO.
+    let path = bench.file(&format!("{:020}.log", bases[1]));
+    std::fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink("/proc/self/mem", &path).unwrap();
+
+    bench.log.raise_high_watermark(i64::MAX);
+    bench.log.apply_retention(i64::MAX).unwrap();
+    assert_eq!(bench.log.log_start_offset(), 60);
+}
+
 #[test]
 fn a_lookup_by_timestamp_does_not_skip_damage() {
     let mut bench = Bench::new(small());
