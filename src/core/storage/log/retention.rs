@@ -170,8 +170,8 @@ impl Log {
         let is_expired = |segment: &Segment| is_too_old(segment, config, now_ms);
         let segments = self.segments.load_full();
         for segment in segments.iter().filter(|segment| segment.size_bytes() > 0) {
-            // If a sector is unreadable, the index decides. No repair replaces a segment below the
-            // log start offset, so the error would stop retention forever.
+            // Use the time index if the segment is unreadable. No repair replaces a segment below
+            // the log start offset, so the error would stop retention forever.
             if is_expired(segment)?
                 && let Err(error) = segment.check_largest_timestamp()
                 && !error.is_damage()
@@ -238,7 +238,7 @@ impl Log {
             return Ok(());
         };
 
-        // Each of these segments is the oldest one for a moment.
+        // After a crash during the removal, recovery may start from any of these snapshots.
         if has_copies {
             for segment in deletable.iter().skip(1) {
                 self.sync_snapshot(segment.base_offset())?;
@@ -266,8 +266,8 @@ impl Log {
     /// Renames the files of removed segments and schedules their deletion.
     ///
     /// A power failure can undo any rename that is not synced. Each segment is therefore removed
-    /// durably before the next one, which could have the marker of its transaction. Its snapshot
-    /// follows, because recovery may replay the oldest segment.
+    /// durably before the next one, so that no transaction keeps its records without its marker.
+    /// The producer snapshot is removed after its segment, because recovery may need it until then.
     fn discard(&self, segments: &[Arc<Segment>], now_ms: i64) -> Result<()> {
         let delay_ms = self.config.load().file_delete_delay_ms;
         let mark_deleted = |segment: &Segment, kinds: &[FileKind]| -> Result<()> {

@@ -138,8 +138,8 @@ impl Log {
         usize::try_from(index_bytes).unwrap_or(0)
     }
 
-    /// Fails if the log is closed. A shutdown does not wait for the responses that a follower still
-    /// applies, and has already recorded the log end for the next start.
+    /// Fails if the log is closed. A follower can still apply a fetch response after a shutdown has
+    /// checkpointed the log end offset as the recovery point.
     fn check_open(&self, _writer: &Writer) -> Result<()> {
         if self.is_closed() {
             return Err(StorageError::Closed);

@@ -402,7 +402,7 @@ impl Partition {
     ) -> Result<(), CleanError> {
         log.reconcile(retained, now_ms)?;
 
-        // This waits for a replacement in progress. A later one starts its copy again.
+        // Wait for a move that is replacing the log. Any other move starts its copy again.
         let _role = self.read_role();
         if Arc::ptr_eq(log, &self.log()) {
             Ok(())

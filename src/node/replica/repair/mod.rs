@@ -510,7 +510,7 @@ impl Partition {
 
         // A rewrite puts markers for the open transactions into a dropped range. Each replica could
         // choose different markers, so only the leader drops the range, and the followers copy the
-        // result. A follower that reported the loss at once would have an operator drop it as well.
+        // result. They delay their report of the loss, so that no operator accepts it meanwhile.
         let is_follower = state.leader != self.cluster.node_id;
         if is_follower && log.has_transactional_producers() {
             let unsynced = outcome.lost.extract_if(.., |lost| is_unsynced(lost));
