@@ -305,26 +305,35 @@ fn check_objects(cluster: &Cluster, topic: &NewTopic, end_ms: i64) -> Result<()>
     let batches = read(oldest)?;
     let oldest_end = batches.last().map_or(0, |last| last.header.next_offset());
     let mut later_sizes = BTreeMap::new();
+    let mut disjoint_bytes = 0;
     let mut overlapping = Vec::new();
-    for (path, _) in later {
+    for (path, _) in later.iter().rev() {
         let other = read(path)?;
+        let newer_start = later_sizes.keys().next().copied().unwrap_or(i64::MAX);
+        let is_disjoint = other.iter().all(|it| it.header.base_offset < newer_start);
         for batch in &other {
-            later_sizes.insert(batch.header.base_offset, batch.bytes.len() as i64);
+            let size_bytes = batch.bytes.len() as i64;
+            later_sizes.insert(batch.header.base_offset, size_bytes);
+            disjoint_bytes += if is_disjoint { size_bytes } else { 0 };
         }
         if other.iter().any(|it| it.header.base_offset < oldest_end) {
             overlapping.push(other);
         }
     }
-    let later_bytes: i64 = later_sizes.values().sum();
 
     let retention_ms = setting(topic, "retention.ms");
-    let is_surplus = setting(topic, "retention.bytes").is_some_and(|bytes| later_bytes > bytes);
+    let exceeds = |bytes: i64| setting(topic, "retention.bytes").is_some_and(|limit| bytes > limit);
+    let is_surplus = exceeds(later_sizes.values().sum());
     let is_old = have_expired(&batches, retention_ms, end_ms);
 
-    // Any overlap lowers the size that a leader counts, but only newer records delay an expiry.
-    let is_held_back = overlapping
-        .iter()
-        .any(|other| !is_old || !have_expired(other, retention_ms, end_ms));
+    // Only newer records delay an expiry by age. For the size, a leader does not count a segment
+    // that overlaps a newer one.
+    let is_held_back = if is_old {
+        let is_newer = |other: &Vec<Batch>| !have_expired(other, retention_ms, end_ms);
+        overlapping.iter().any(is_newer)
+    } else {
+        !overlapping.is_empty() || !exceeds(disjoint_bytes)
+    };
     require!(
         OBSOLETE_RECORDS_ARE_REMOVED,
         !(is_surplus || is_old) || OVERLAPPED_SEGMENT_STAYS.excuses(is_held_back),
