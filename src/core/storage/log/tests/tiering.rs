@@ -1,6 +1,7 @@
 //! Tests of logs whose first records are only in remote storage.
 
 use std::io;
+use std::sync::Weak;
 
 use parking_lot::Mutex;
 
@@ -166,6 +167,44 @@ fn a_power_failure_during_retention_leaves_no_gap() {
         for [segment, next] in recovered.segments().array_windows() {
             assert_eq!(segment.next_offset().unwrap(), next.base_offset());
         }
+    }
+}
+
+/// Appends wait for the syncs of one step (decision 52). Each step advances the local start offset.
+#[test]
+fn retention_limits_the_syncs_for_which_appends_wait() {
+    // A step also syncs the leader epoch checkpoint, and in a tiered log the producer snapshots.
+    for (config, syncs_max) in [(Arc::new(small()), 18), (tiered(), 33)] {
+        let observed = Arc::new(Mutex::new(Weak::<Log>::new()));
+        let start_offsets = Arc::new(Mutex::new(Vec::new()));
+        let record_syncs = faults({
+            let (observed, start_offsets) = (observed.clone(), start_offsets.clone());
+            move |op, _| {
+                if matches!(op, DiskOp::Sync | DiskOp::SyncDir)
+                    && let Some(log) = observed.lock().upgrade()
+                {
+                    start_offsets.lock().push(log.local_start_offset());
+                }
+                Ok(())
+            }
+        });
+
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::with_faults(dir.path(), record_syncs);
+        let log = try_open(disk, &config, Checkpointed::NOTHING).unwrap();
+        while log.segments().len() < 40 {
+            write(&log, log.log_end_offset() as i32).unwrap();
+        }
+        log.flush().unwrap();
+        log.set_tiered_end(log.log_end_offset(), log.truncations());
+
+        *observed.lock() = Arc::downgrade(&log);
+        assert_eq!(log.apply_retention(i64::MAX).unwrap(), 40);
+
+        let start_offsets = start_offsets.lock();
+        let steps = start_offsets.chunk_by(|a, b| a == b).map(<[i64]>::len);
+        let syncs = steps.max().unwrap();
+        assert!(syncs <= syncs_max, "{syncs} syncs in one step");
     }
 }
 
