@@ -745,6 +745,45 @@ mod tests {
         assert_eq!(led.log().size_bytes(), size_bytes);
     }
 
+    /// Returns a batch with one record at `offset`, as a follower receives it.
+    fn batch_at(offset: i64) -> Vec<u8> {
+        let mut builder = BatchBuilder::new(BatchOptions {
+            base_offset: offset,
+            leader_epoch: 5,
+            ..BatchOptions::default()
+        });
+        builder.append(1_000_000, Some(b"key"), Some(b"x"), &[]);
+        builder.build().to_vec()
+    }
+
+    #[test]
+    fn the_copy_gets_the_batches_with_which_a_repair_fills_a_gap() {
+        let mut node = TestNode::new(2);
+        lead_in_first_dir(&mut node);
+        node.set_config("t", "cleanup.policy", "compact");
+        let led = node.partition(0);
+        let original = led.log();
+        for bytes in [0, 2].map(batch_at) {
+            original.append_as_follower(&bytes, 5, 0).unwrap();
+        }
+
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let replica_move = replica_move.unwrap().unwrap();
+        while replica_move.copy_chunk(&original).unwrap() {}
+
+        let mut rewrite = original.rewrite(0..3, 0).unwrap();
+        for bytes in [0, 1, 2].map(batch_at) {
+            let batch = super::AnyBatch::parse(&bytes).unwrap();
+            rewrite.append(&batch, &bytes).unwrap();
+        }
+        rewrite.finish(false).unwrap();
+        let size_bytes = original.size_bytes();
+        assert!(size_bytes > replica_move.future.size_bytes());
+
+        assert!(replica_move.run().unwrap());
+        assert_eq!(led.log().size_bytes(), size_bytes);
+    }
+
     #[test]
     fn an_interrupted_move_replaces_nothing_and_resumes_after_the_restart() {
         let mut node = TestNode::new(2);
