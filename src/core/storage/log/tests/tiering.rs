@@ -316,3 +316,49 @@ fn a_restart_after_remote_records_is_atomic() {
         }
     }
 }
+
+#[test]
+fn producers_of_remote_records_survive_a_power_failure_during_a_restart() {
+    // A power failure keeps only the last unsynced removal of a segment or a snapshot.
+    let twin = Twin::default();
+    let all_remains = Arc::new(Mutex::new(Vec::new()));
+    let collected = all_remains.clone();
+    let reordered_removals = faults(move |op, path| {
+        let removed: &[&str] = match path.extension().and_then(|suffix| suffix.to_str()) {
+            Some("log") => &["log", "index", "timeindex"],
+            Some("snapshot") => &["snapshot"],
+            _ => &[],
+        };
+        if op == DiskOp::Remove && !removed.is_empty() {
+            let remains = twin.remains(path.parent().unwrap(), 0);
+            let file = remains.path().join(path.file_name().unwrap());
+            for suffix in removed {
+                drop(std::fs::remove_file(file.with_extension(suffix)));
+            }
+            collected.lock().push(remains);
+        }
+        twin.before(op, path)
+    });
+
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Disk::with_faults(dir.path(), reordered_removals);
+    let log = try_open(disk, &tiered(), Checkpointed::NOTHING).unwrap();
+    for producer_id in 0..END {
+        let batch = built(idempotent(producer_id, 0, 0), 1000, &["0123456789"]);
+        committed(&log, produce(&log, batch, 0)).unwrap();
+    }
+    log.set_tiered_end(log.segments()[1].base_offset(), log.truncations());
+    assert_eq!(log.apply_retention(2000).unwrap(), 1);
+    log.flush().unwrap();
+    all_remains.lock().clear();
+
+    log.truncate_fully_and_start_at(2 * END).unwrap();
+    let all_remains = std::mem::take(&mut *all_remains.lock());
+    assert!(all_remains.len() > 5);
+    for remains in all_remains {
+        // Each offset has its own producer.
+        let recovered = open(remains.path(), &tiered(), Checkpointed::NOTHING);
+        let producers = recovered.active_producers().len();
+        assert_eq!(producers as i64, recovered.log_end_offset());
+    }
+}
