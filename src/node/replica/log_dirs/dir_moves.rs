@@ -469,8 +469,9 @@ fn read_batches(log: &Log, slice: &FileSlice) -> Result<Vec<u8>, StorageError> {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::{Arc, mpsc};
+    use std::time::Instant;
 
     use bytes::Bytes;
     use ottla_storage::batch::{BatchBuilder, BatchOptions, ValidBatch};
@@ -782,6 +783,56 @@ mod tests {
 
         assert!(replica_move.run().unwrap());
         assert_eq!(led.log().size_bytes(), size_bytes);
+    }
+
+    /// Reports the time of each write to the segments of a copy.
+    struct CopyWrites(mpsc::Sender<Instant>);
+
+    impl Faults for CopyWrites {
+        fn before(&self, op: DiskOp, path: &Path) -> std::io::Result<()> {
+            let is_log = path.extension().is_some_and(|suffix| suffix == "log");
+            if op == DiskOp::Write && is_log && path.to_string_lossy().contains("-future/") {
+                self.0.send(Instant::now()).unwrap();
+            }
+            Ok(())
+        }
+    }
+
+    /// Asserts only a minimum duration, so a slow machine cannot fail the test.
+    #[test]
+    fn a_move_pauses_while_the_original_ends_in_an_offset_gap() {
+        let (sender, write_times) = mpsc::channel();
+        let writes = Arc::new(CopyWrites(sender));
+        let mut node = TestNode::on(2, |path| Disk::with_faults(path, writes.clone()));
+        lead_in_first_dir(&mut node);
+        node.set_config("t", "cleanup.policy", "compact");
+        let led = node.partition(0);
+        let original = led.log();
+        for bytes in [0, 10].map(batch_at) {
+            original.append_as_follower(&bytes, 5, 0).unwrap();
+        }
+        original.truncate_to(5).unwrap();
+
+        let replica_move = node.manager.start_move(led.name(), node.dirs[1]);
+        let replica_move = replica_move.unwrap().unwrap();
+        let first_attempt = std::thread::scope(|scope| {
+            let moving = scope.spawn(|| replica_move.run().unwrap());
+
+            // The move copies a small log while it blocks appends. This append therefore closes the
+            // gap only after the first attempt has failed.
+            let first_attempt = write_times.recv().unwrap();
+            led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
+                .unwrap();
+            assert!(moving.join().unwrap());
+            first_attempt
+        });
+
+        let last_attempt = write_times.try_iter().last().unwrap();
+        assert!(last_attempt - first_attempt >= super::PAUSE_MAX);
+        assert_eq!(
+            (led.log().dir_id(), led.log().log_end_offset()),
+            (node.dirs[1], 6)
+        );
     }
 
     #[test]
