@@ -322,6 +322,37 @@ fn a_truncated_index_does_not_hide_a_damaged_batch() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_segment_is_scanned_once_for_all_its_damaged_ranges() {
+    // The kernel counts the bytes that this thread reads, also those from the page cache.
+    let read_bytes = || -> u64 {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.split_whitespace().nth(1).unwrap().parse().unwrap()
+    };
+
+    let bench = Bench::new(LogConfig::default());
+    for _ in 0..40 {
+        bench.append(1000, &[&"x".repeat(1000)]);
+    }
+    mutate(&bench, 0, |bytes| {
+        let two_batches = 2 * batch_bytes(bytes);
+        bytes.chunks_mut(two_batches).for_each(|pair| pair[70] ^= 1);
+    });
+
+    let before = read_bytes();
+    bench.log.rescan(0).unwrap();
+    let scan_bytes = read_bytes() - before;
+    let damaged = damaged_offsets(&bench.log);
+    assert_eq!(damaged.len(), 20);
+
+    let before = read_bytes();
+    let first_offsets = damaged.iter().map(|(first, _)| *first);
+    bench.log.rescan_all(first_offsets).unwrap();
+    let scans = (read_bytes() - before) as f64 / scan_bytes as f64;
+    assert_eq!(scans.round(), 1.0);
+}
+
 #[test]
 fn a_rewrite_records_the_damage_that_it_finds_in_earlier_segments() {
     let (mut bench, bases) = written();
