@@ -84,6 +84,13 @@ impl CheckpointFile {
         }
     }
 
+    /// Returns whether this is the file for the log start offsets, and may lack that of `log`.
+    pub(super) fn lacks_log_start(&self, log: &Log) -> bool {
+        let is_stored =
+            |offset| self.is_written && self.entries.get(log.topic_partition()) == Some(&offset);
+        self.name == LOG_START && !checkpointed_log_start(log).is_none_or(is_stored)
+    }
+
     /// Writes the offsets of the logs in the directory `dir_id`, unless the file already has them.
     pub(super) fn write(
         &mut self,

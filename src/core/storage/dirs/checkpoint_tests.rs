@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use super::tests::{Node, TOPIC_ID, append, partition};
 use super::*;
 use crate::AppendError;
+use crate::batch::control::EndTxn;
 use crate::checkpoints::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT, read_offsets};
 use crate::disk::{DiskOp, Faults};
-use crate::tests::{built, idempotent, produce};
+use crate::tests::{built, committed, end_txn, idempotent, produce, transactional};
 
 const FILES: [&str; 4] = [RECOVERY_POINT, HIGH_WATERMARK, CLEANER, LOG_START];
 
@@ -305,4 +306,35 @@ fn a_full_truncation_syncs_the_directory_before_it_creates_a_segment() {
     let removed = position(DiskOp::Remove, segment(0));
     let created = position(DiskOp::Create, segment(50));
     assert!(operations[removed..created].contains(&(DiskOp::SyncDir, log.path())));
+}
+
+#[test]
+fn a_crash_does_not_restore_a_transaction_whose_deleted_marker_a_repair_has_omitted() {
+    let node = Node::new(1);
+    let dirs = node.start();
+    let config = Arc::new(crate::LogConfig {
+        transaction_verification: false,
+        ..Default::default()
+    });
+    let log = dirs
+        .create_log(&partition(0), TOPIC_ID, None, config, 0)
+        .unwrap();
+    // Recovery removes the later snapshots unless it starts at offset 0.
+    log.truncate_fully_and_start_at(10).unwrap();
+    produce(&log, built(transactional(1, 0, 0), 0, &["aborted"]), 0).unwrap();
+    committed(&log, end_txn(&log, 1, 1, EndTxn::Abort, 0)).unwrap();
+    append(&log, 1);
+    log.delete_records_before(12).unwrap();
+
+    let mut rewrite = log.rewrite(10..13, 0).unwrap();
+    for kept in [10..11, 12..13] {
+        rewrite.copy(kept, false).unwrap();
+    }
+    rewrite.finish(false).unwrap();
+    drop((log, dirs));
+
+    let dirs = node.start();
+    let log = &dirs.logs()[0];
+    log.raise_high_watermark(13);
+    assert_eq!((log.log_start_offset(), log.last_stable_offset()), (12, 13));
 }

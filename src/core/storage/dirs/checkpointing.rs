@@ -1,6 +1,7 @@
 //! Writes the checkpoints of log directories if their content has changed.
 //!
-//! An entry that is too low is safe, but one that is too high is not. For example:
+//! An entry that is too low is safe, except for the log start offset after a repair. One that is
+//! too high is not. For example:
 //!
 //! 1. A log has the recovery point 100 in the checkpoint, and is truncated to offset 50.
 //! 2. It appends new records from offset 50 on, and the power fails before they are synced.
@@ -122,7 +123,8 @@ impl LogDirs {
     }
 
     /// Gives `log` the callback with which it lowers its checkpoint entries after a truncation. The
-    /// callback rewrites each file of `dir` whose entry for `log` is too high.
+    /// callback rewrites each file of `dir` whose entry for `log` is too high. It also writes an
+    /// advanced log start offset, on which a repair relies.
     pub(super) fn register_checkpoints(&self, dir: &Arc<LogDir>, log: &Arc<Log>) {
         // The log owns the callback, so strong references would form a cycle.
         let weak_dir = Arc::downgrade(dir);
@@ -135,6 +137,7 @@ impl LogDirs {
                 && let Some(log) = weak_log.upgrade()
             {
                 dir.write_checkpoints(&logs, |file| file.is_too_high(&log))?;
+                dir.write_checkpoints(&logs, |file| file.lacks_log_start(&log))?;
             }
             Ok(())
         });

@@ -369,8 +369,8 @@ impl Log {
         }
     }
 
-    /// Lowers the checkpoint entries. `_writer` proves that the append lock is held, which prevents
-    /// a concurrent truncation.
+    /// Lowers the checkpoint entries, and checkpoints the log start offset. `_writer` proves that
+    /// the append lock is held, which prevents a concurrent truncation.
     #[cold]
     pub(super) fn lower_checkpoints(&self, _writer: &Writer) -> Result<()> {
         self.checkpoints.lower()

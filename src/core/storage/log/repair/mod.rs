@@ -560,6 +560,10 @@ impl Rewrite<'_> {
         self.finish_segment()?;
         let log = self.log;
 
+        // The new segments may lack markers below the log start offset. A crash must not lower it,
+        // or their transactions would be open again.
+        log.lower_checkpoints(&*self.lock_unchanged()?)?;
+
         // The segments are replaced last. After a crash, the damage is then still there, and the
         // whole repair is repeated.
         let old_bytes: u64 = self.old.iter().map(|segment| segment.size_bytes()).sum();
