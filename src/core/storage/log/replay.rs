@@ -219,14 +219,15 @@ fn replay_rest(
 /// snapshots still describe the log. They are then kept: unlike a replay, they include the effects
 /// of batches that were damaged later. Otherwise, they are removed.
 ///
-/// `tiered_start` is the log start offset of a log with remote segments. The snapshot at its first
-/// local segment has the producer state after the remote records.
+/// `log_start` defaults to the base offset of the first segment. If it is lower, the snapshot at
+/// that segment has the producer state after the remote records. If it is higher, the deleted
+/// batches may lack markers, so a replay forgets the transactions that they leave open.
 pub(super) fn at_last_segment(
     partition_dir: &PartitionDir,
     segments: &[Arc<Segment>],
     damaged_ranges: &mut Vec<DamagedRange>,
     is_synced: bool,
-    tiered_start: Option<i64>,
+    log_start: Option<i64>,
 ) -> Result<ProducerState> {
     let first_base = segments.first().map_or(0, |first| first.base_offset());
     let last_base = segments.last().map_or(0, |last| last.base_offset());
@@ -242,7 +243,7 @@ pub(super) fn at_last_segment(
         dir: partition_dir,
         segments,
         damaged_ranges,
-        log_start: tiered_start.map_or(first_base, |start| start.min(first_base)),
+        log_start: log_start.unwrap_or(first_base),
         snapshots: &mut snapshots,
     };
     source.producers_at(last_base, |_, _| Ok(()))

@@ -194,7 +194,7 @@ impl Log {
             up_to_segment,
             &mut damaged_ranges,
             is_synced,
-            self.offsets.tiered_start(),
+            Some(self.log_start_offset()),
         )?;
 
         // Either this replay has skipped damaged batches, or an earlier one has and the damage is

@@ -181,7 +181,7 @@ impl Log {
             segments,
             damaged_ranges,
             is_synced,
-            self.offsets.tiered_start(),
+            Some(self.log_start_offset()),
         )?;
 
         // The replay cannot restore producers whose batches are deleted. Take those from the live

@@ -327,3 +327,32 @@ fn a_full_truncation_removes_all_producers() {
 
     assert!(bench.log.active_producers().is_empty());
 }
+
+#[test]
+fn a_rewrite_after_a_deleted_offset_gap_leaves_no_transaction_open() {
+    let mut bench = Bench::new(LogConfig::default());
+    bench.log.truncate_fully_and_start_at(10).unwrap();
+    data(&bench, 1, 0, 0, &["deleted"], true).unwrap();
+    end(&bench, 1, 1, EndTxn::Commit);
+    bench.log.delete_records_before(12).unwrap();
+
+    // The repair of the first segment omits the marker.
+    let mut rewrite = bench.log.rewrite(10..12, 0).unwrap();
+    rewrite.copy(10..11, false).unwrap();
+    rewrite.finish(false).unwrap();
+    bench.append(1000, &["kept"]);
+
+    // Recovery removes the snapshots, and writes none up to the log start offset.
+    bench.restart(Checkpointed {
+        recovery_point: 10,
+        ..bench.known()
+    });
+    assert_eq!(bench.log.last_stable_offset(), 13);
+
+    // The repair of the second segment replays the first one, and replaces the producer state.
+    bench.log.record_skipped_damage();
+    let mut rewrite = bench.log.rewrite(12..13, 0).unwrap();
+    rewrite.copy(12..13, false).unwrap();
+    rewrite.finish(false).unwrap();
+    assert_eq!(bench.log.last_stable_offset(), 13);
+}
