@@ -424,32 +424,57 @@ impl Round<'_> {
             ..Survey::default()
         };
 
-        while survey.end_offset < offsets.end {
-            let offset = survey.end_offset;
+        let mut offset = survey.end_offset;
+        while offset < offsets.end {
             match self
                 .sources
                 .find(offset..offsets.end, floor, Local::Damaged)
             {
                 Found::Batches(copy) => {
+                    // A source serves the whole batch that contains its log start offset, although
+                    // it has reported the first offsets of that batch as deleted.
+                    let lost_end = match copy.batches.first() {
+                        Some((batch, bytes)) => batch.first_offset(bytes).min(offset),
+                        None => offset,
+                    };
+                    self.add_lost(&mut survey, lost_end, rewrite.as_deref_mut())?;
+
                     if let Some(rewrite) = rewrite.as_deref_mut() {
                         self.append(rewrite, &copy, floor..offsets.end)?;
                     }
                     survey.add(&copy);
+                    offset = survey.end_offset;
+                    floor = offset;
                 }
                 Found::Missing { next_offset } => {
-                    let lost = offset..self.first_available(next_offset..offsets.end)?;
-                    if let Some(rewrite) = rewrite.as_deref_mut() {
-                        self.append_lost(rewrite, &lost)?;
-                    }
-                    survey.end_offset = lost.end;
-                    survey.lost.push(lost);
+                    offset = self.first_available(next_offset..offsets.end)?;
                 }
                 Found::Unavailable => return Err(Stop::Waiting),
             }
-            floor = survey.end_offset;
         }
 
+        self.add_lost(&mut survey, offsets.end, rewrite)?;
         Ok(survey)
+    }
+
+    /// Records the offsets from the end of `survey` up to `end` as lost, if there are any.
+    fn add_lost(
+        &self,
+        survey: &mut Survey,
+        end: i64,
+        rewrite: Option<&mut Rewrite<'_>>,
+    ) -> Result<(), Stop> {
+        let lost = survey.end_offset..end;
+        if lost.is_empty() {
+            return Ok(());
+        }
+
+        if let Some(rewrite) = rewrite {
+            self.append_lost(rewrite, &lost)?;
+        }
+        survey.end_offset = lost.end;
+        survey.lost.push(lost);
+        Ok(())
     }
 
     /// Returns the first of `offsets` that a replica has, or their end.

@@ -307,6 +307,33 @@ fn one_intact_record_between_two_large_damaged_ranges_is_not_lost() {
     );
 }
 
+#[test]
+fn the_batch_that_contains_the_log_start_offset_of_a_source_is_not_lost() {
+    for (log_start, lost) in [(1, vec![]), (5, vec![(0, 3)])] {
+        let pair = Pair::new("delete");
+        let batches = [keyed(0, 0..3), keyed(3, 3..8), keyed(8, [8])];
+        for node in 0..2 {
+            pair.log(node).set_config(Arc::default());
+            for batch in &batches {
+                pair.append_batch(node, batch);
+            }
+        }
+        pair.damage(0, 0..batches[0].len() + batches[1].len());
+        pair.log(1).delete_records_before(log_start).unwrap();
+
+        pair.repair();
+        assert_eq!(pair.lost(), lost);
+
+        let mut first_kept = 0;
+        for (start, end) in lost {
+            pair.nodes[0].partition(0).accept_loss(start..end);
+            pair.repair();
+            first_kept = end;
+        }
+        assert_eq!(pair.offsets(), Vec::from_iter(first_kept..9));
+    }
+}
+
 /// Returns compacted replicas. Broker 1 has removed offset 1, whose key is also at offset 8, and
 /// broker 0 has damage at the offsets 1 and 2.
 fn compacted_differently() -> Pair {
