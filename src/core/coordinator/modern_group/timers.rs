@@ -270,9 +270,10 @@ fn timed_out_member<'a, T: GroupType>(
     let member = group.member(&key.member)?;
 
     // Only a revocation timer has an epoch. A member that has left this epoch has completed the
-    // revocation, or has left the group temporarily.
-    let is_revocation_over = epoch.is_some_and(|epoch| member.epoch != epoch);
-    if is_revocation_over {
+    // revocation, or has left the group temporarily. The timer also runs if the write that was to
+    // start the revocation has failed.
+    let is_revoking = member.state == MemberState::UnrevokedPartitions;
+    if epoch.is_some_and(|epoch| member.epoch != epoch || !is_revoking) {
         return None;
     }
 
