@@ -19,6 +19,7 @@ use std::sync::Arc;
 use ottla_activity::Rebalance;
 use ottla_base::ErrorCode;
 
+use super::timers::Wait;
 use crate::command::{Command, Response};
 use crate::consumer::migration::Downgraded;
 use crate::machine::{AfterCommit, DeferredRequest, Now, Outcome, Token};
@@ -42,6 +43,8 @@ pub(crate) struct GroupOutcome {
     /// Command to execute after the records are written, such as the JoinGroup request for which an
     /// empty group is converted into a classic one.
     pub next: Option<(Command, Token)>,
+    /// The member that the step removes because of a timeout, and the timer that has expired.
+    pub timed_out: Option<(Arc<str>, Wait)>,
 }
 
 impl GroupOutcome {
@@ -59,6 +62,7 @@ pub struct PendingWrite {
     records: Vec<Record>,
     downgraded: Option<Downgraded>,
     next: Option<(Command, Token)>,
+    timed_out: Option<(Arc<str>, Wait)>,
 }
 
 impl GroupShard {
@@ -83,6 +87,7 @@ impl GroupShard {
             records: step.records.clone(),
             downgraded: step.downgraded,
             next: step.next,
+            timed_out: step.timed_out,
         };
         outcome.records = step.records;
         outcome.delayed_responses.extend(step.response);
@@ -123,6 +128,9 @@ impl GroupShard {
 
     /// Applies the committed records of a step, and continues with the rest of the step.
     fn write_committed(&mut self, id: &Arc<str>, write: PendingWrite, now: Now) -> Outcome<Self> {
+        if let Some((member, waited_for)) = &write.timed_out {
+            tracing::info!(group = %id, %member, ?waited_for, "member timed out and was removed");
+        }
         if let Some(reason) = rebalance_reason(&write.records) {
             self.rebalances.record(Rebalance {
                 group: id.to_string(),

@@ -174,18 +174,11 @@ impl GroupShard {
         epoch: RevocationEpoch,
         now: Now,
     ) -> Outcome<Self> {
-        let Some(step) = self.removal_step(&key, epoch, now) else {
+        let Some(mut step) = self.removal_step(&key, epoch, now) else {
             return Outcome::default();
         };
-
+        step.timed_out = Some((key.member.clone(), key.wait));
         let id = key.group.clone();
-        let waited_for = key.wait;
-        tracing::info!(
-            group = %id,
-            member = %key.member,
-            ?waited_for,
-            "member timed out and was removed"
-        );
 
         // The timer is scheduled again, so that the removal is retried if the write fails. A
         // successful write cancels all timers of the member.
