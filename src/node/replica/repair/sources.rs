@@ -8,7 +8,7 @@
 //!
 //! That cache can be damaged or incomplete, too. A batch with an unexpected epoch is therefore also
 //! accepted where both logs are known to be equal: it is committed and both replicas are in sync,
-//! or the next intact batch has the same epoch on both.
+//! or a later batch of that replica has the expected epoch.
 //!
 //! `Sources::find` is the entry point. It fetches from each replica in turn (`find_on`), takes the
 //! batches of the response as long as their offsets and epochs pass these checks
@@ -110,6 +110,14 @@ struct Fallbacks {
     missing_end: i64,
     /// Whether a replica that is worth waiting for is unavailable.
     must_wait: bool,
+}
+
+/// Result of the search for a batch that another replica shares with the local log.
+enum Comparison {
+    /// The batch at this offset has the expected epoch, so both logs are equal before it (KIP-101).
+    EqualBefore(i64),
+    /// No batch has the expected epoch up to this offset, where the search has ended.
+    UnprovenBefore(i64),
 }
 
 /// A replica has stopped responding.
@@ -283,11 +291,13 @@ impl Sources<'_> {
 
             if !ends_committed_gap && !self.has_expected_epoch(&batch) {
                 let batch_end = Some(batch.next_offset().min(offsets.end));
+                let mut rejected_end = batch.next_offset();
                 if is_first && shared_end < batch_end {
-                    let Ok(end) = self.shared_end_after(source, &batch) else {
-                        return Found::Unavailable;
-                    };
-                    shared_end = end;
+                    match self.compare_after(source, &batch) {
+                        Ok(Comparison::EqualBefore(end)) => shared_end = Some(end),
+                        Ok(Comparison::UnprovenBefore(end)) => rejected_end = end,
+                        Err(NoResponse) => return Found::Unavailable,
+                    }
                 }
 
                 // Batches with the expected epoch are returned separately, because `find` prefers
@@ -298,8 +308,8 @@ impl Sources<'_> {
                     // The replica soon commits the batch, which is a proof, or truncates it.
                     return Found::Unavailable;
                 } else if is_first && first_offset <= offsets.start {
-                    // The replica has diverged: it has other records at the offsets of this batch.
-                    let next_offset = batch.next_offset();
+                    // The replica has diverged: it has other records at these offsets.
+                    let next_offset = rejected_end;
                     return Found::Missing { next_offset };
                 } else {
                     break;
@@ -337,29 +347,56 @@ impl Sources<'_> {
         }
     }
 
-    /// Fetches the first batch after `batch` that is intact in the local log. Returns its offset if
-    /// it has the same epoch on `source`, because both logs are then equal before it (KIP-101).
-    fn shared_end_after(
+    /// Searches `source` for a batch after `batch` that has the expected epoch. It tries the first
+    /// one that is intact in the local log, and then the earlier ones.
+    fn compare_after(
         &mut self,
         source: Source,
         batch: &AnyBatch,
-    ) -> Result<Option<i64>, NoResponse> {
-        let mut offset = batch.next_offset();
+    ) -> Result<Comparison, NoResponse> {
+        let mut intact = batch.next_offset();
         for range in self.log.damaged_ranges().iter() {
-            if offsets_of(range).contains(&offset) {
-                offset = range.next_offset;
+            if offsets_of(range).contains(&intact) {
+                intact = range.next_offset;
             }
         }
 
-        let next = match (self.fetch)(source.broker_id, offset) {
-            Response::Records { mut records, .. } => split_valid_batch(&mut records),
-            Response::Missing { .. } | Response::Deleted { .. } => None,
-            Response::Unavailable => return Err(NoResponse),
-        };
-        let is_shared = next.is_some_and(|(next, _)| {
-            next.last_offset() < self.log.log_end_offset() && self.has_expected_epoch(&next)
-        });
-        Ok(is_shared.then_some(offset))
+        match self.compare(source, intact..intact + 1)? {
+            Comparison::UnprovenBefore(_) => self.compare(source, batch.next_offset()..intact),
+            equal => Ok(equal),
+        }
+    }
+
+    /// Reads `offsets` from `source` up to the first batch with the expected epoch. It stops at the
+    /// log end of the source, and at damage whose end is unknown.
+    fn compare(&mut self, source: Source, offsets: Range<i64>) -> Result<Comparison, NoResponse> {
+        let mut offset = offsets.start;
+        while offset < offsets.end {
+            let requested = offset;
+            let mut records = Bytes::new();
+            match (self.fetch)(source.broker_id, offset) {
+                Response::Records { records: read, .. } => records = read,
+                Response::Missing { next_offset } => offset = offset.max(next_offset.unwrap_or(0)),
+                Response::Deleted { .. } => {}
+                Response::Unavailable => return Err(NoResponse),
+            }
+
+            while offset < offsets.end
+                && let Some((batch, _)) = split_valid_batch(&mut records)
+            {
+                let is_in_log = batch.last_offset() < self.log.log_end_offset();
+                if is_in_log && self.has_expected_epoch(&batch) {
+                    return Ok(Comparison::EqualBefore(offset));
+                }
+                offset = offset.max(batch.next_offset());
+            }
+
+            if offset == requested {
+                break;
+            }
+        }
+
+        Ok(Comparison::UnprovenBefore(offset))
     }
 
     /// Returns whether a replica may have a batch at the start of `lost` that `find` has rejected

@@ -1081,6 +1081,23 @@ fn a_shared_later_batch_proves_a_batch_with_an_unexpected_epoch() {
 }
 
 #[test]
+fn a_source_that_ends_inside_the_damaged_range_can_prove_its_earlier_batches() {
+    let pair = Pair::new("delete");
+    for (offset, epoch) in [(0, 4), (1, 5), (2, 5), (3, 5), (4, 5)] {
+        pair.log(0)
+            .append_as_follower(&in_epoch(offset, epoch), 5, 0)
+            .unwrap();
+    }
+    let batch_bytes = in_epoch(0, 4).len();
+    pair.damage(0, batch_bytes..4 * batch_bytes);
+
+    for (last_epoch, accepted) in [(5, Some(1)), (4, None)] {
+        let batches = [(1, 4), (2, 4), (3, last_epoch)];
+        assert_eq!(accepted_from(&pair.log(0), false, &batches, 1..4), accepted);
+    }
+}
+
+#[test]
 fn a_batch_of_a_later_epoch_proves_that_the_leader_has_compacted_a_range() {
     let pair = Pair::new("compact");
     pair.append(0, 0..5);
