@@ -245,8 +245,21 @@ fn check_logs(world: &World<'_>, topic: &NewTopic, end_ms: i64) -> Result<()> {
             continue;
         };
 
+        // The active segment of the leader is not copied to remote storage. A follower with other
+        // segment boundaries must keep a closed segment that has some of those records.
+        let is_leader = |other: &&Log| {
+            other.partition_id() == log.partition_id()
+                && state.is_some_and(|state| state.leader == other.node)
+        };
+        let leader_log = world.logs.iter().find(is_leader);
+        let active = leader_log.and_then(|leader_log| leader_log.segments.last());
+        let awaits_copy = topic.configs.contains_key("remote.storage.enable")
+            && (active.zip(later.first()))
+                .is_some_and(|(active, second)| second.base_offset > active.base_offset);
+
         let later_bytes: usize = later.iter().map(|segment| segment.size_bytes).sum();
-        let is_surplus = local("retention.bytes").is_some_and(|bytes| later_bytes as i64 > bytes);
+        let is_surplus = !awaits_copy
+            && local("retention.bytes").is_some_and(|bytes| later_bytes as i64 > bytes);
         let is_old = have_expired(&first.batches, local("retention.ms"), end_ms);
         require!(
             OBSOLETE_RECORDS_ARE_REMOVED,
