@@ -88,6 +88,9 @@ pub struct History {
     positions: BTreeMap<(TopicIdPartition, i64, i32), EntryId>,
     /// When a node has last truncated or replaced its replica, and so has rebuilt its state.
     rebuilt_at: BTreeMap<(i32, TopicIdPartition), Duration>,
+    /// The producers whose markers a replica may have known only from a snapshot, and has truncated
+    /// since its last append. It rebuilds its producer state only after it has synced the files.
+    truncated_markers: BTreeMap<(i32, TopicIdPartition), Vec<i64>>,
     /// The last time at which a node had a loss, during which it may rebuild any replica.
     damaged_at: BTreeMap<i32, Duration>,
     /// The last time at which a node has lost the page cache of a volume, as in a power loss.
@@ -119,7 +122,10 @@ impl History {
         let is_truncated = |batch: &Batch| batch.header.base_offset >= log.end_offset();
         let restarts_log = log.batches().next().is_none() && !change.old_segments.is_empty();
         if restarts_log || change.removed.iter().any(is_truncated) {
+            self.record_truncated_markers(world, change, partition);
             self.rebuilt_at.insert((log.node, partition), world.now);
+        } else if change.removed.is_empty() && !change.added.is_empty() {
+            self.truncated_markers.remove(&(log.node, partition));
         }
 
         let mut originals = Vec::new();
@@ -142,6 +148,36 @@ impl History {
             }
         }
         originals
+    }
+
+    fn record_truncated_markers(
+        &mut self,
+        world: &World<'_>,
+        change: &LogChange,
+        partition: TopicIdPartition,
+    ) {
+        let node = change.log.node;
+        let Some(process) = world.process(node) else {
+            return;
+        };
+
+        for header in change.removed.iter().map(|batch| &batch.header) {
+            let position = (partition, header.last_offset(), header.leader_epoch);
+            let entry = self.positions.get(&position).map(|id| &self[*id]);
+            if entry
+                .is_some_and(|it| it.marker.is_some() && self.may_be_in_snapshot(node, process, it))
+            {
+                let producers = self.truncated_markers.entry((node, partition)).or_default();
+                producers.push(header.producer_id);
+            }
+        }
+    }
+
+    /// Returns whether a node may still be truncating the marker that has ended the transaction of
+    /// `batch`, and may have known that marker only from a producer snapshot.
+    pub fn may_be_truncating_marker_of(&self, node: i32, batch: &Entry) -> bool {
+        let producers = self.truncated_markers.get(&(node, batch.partition));
+        producers.is_some_and(|producers| producers.contains(&batch.header.producer_id))
     }
 
     /// Records the nodes that have a loss.

@@ -126,6 +126,7 @@ fn check_not_too_high(
     let has_marker_in_snapshot = |first: &Entry| {
         let marker = marker_of(history, log, first);
         marker.is_some_and(|marker| history.may_be_in_snapshot(log.node, exchange.server, marker))
+            || history.may_be_truncating_marker_of(log.node, first)
     };
 
     let mut passed = committed.open_transactions.values().map(|id| &history[*id]);
