@@ -168,6 +168,11 @@ impl MemberUpdate<'_> {
         if changes_endpoint_partitions(stored, updated) {
             self.volatile.endpoint_epoch = self.volatile.endpoint_epoch.wrapping_add(1);
         }
+
+        // In an empty group, a shutdown request can only come from a join whose write has failed.
+        if self.group.is_empty() {
+            self.volatile.shutdown_requested_by = None;
+        }
         if request.shutdown_application {
             self.volatile.request_shutdown(&updated.id);
         }
