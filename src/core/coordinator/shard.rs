@@ -349,7 +349,7 @@ impl GroupShard {
     /// requests.
     fn undo_creation(&mut self, id: &str, error: ErrorCode) -> Outcome<Self> {
         let mut outcome = Outcome::default();
-        let Some(mut group) = self.groups.remove(id) else {
+        let Some(group) = self.groups.get_mut(id) else {
             return outcome;
         };
 
@@ -359,6 +359,8 @@ impl GroupShard {
                 outcome.responses.push((token, response));
             }
         }
+
+        self.remove_classic(id);
         outcome
     }
 
