@@ -252,13 +252,15 @@ impl Log {
 
         // A compaction or a repair removes the old segments before the new one gets its final name.
         // After a crash in between, the next start completes the swap. Until then, the old segments
-        // represent the new one.
+        // represent the new one. No swap replaces the last segment, but a truncation can remove it.
         for old in vanished {
             let position = self
                 .segments
                 .binary_search_by_key(&old.base_offset, |segment| segment.base_offset);
             match position {
-                Err(index) if is_swapping => self.segments.insert(index, old.pending_swap()),
+                Err(index) if is_swapping && index < self.segments.len() => {
+                    self.segments.insert(index, old.pending_swap())
+                }
                 _ => difference.removed.push(old),
             }
         }
