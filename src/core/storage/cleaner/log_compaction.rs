@@ -130,6 +130,7 @@ impl<'a> LogCompaction<'a> {
         // removed. A recovery from such a snapshot would leave these transactions open forever.
         self.log.remove_snapshots_before(self.dirty.end)?;
 
+        self.log.record_compaction_end(map_end)?;
         self.rewrite_segments(&map, map_end)?;
         Ok(self.result)
     }

@@ -131,7 +131,8 @@ impl Job {
 
         match self.log.clean(&self.cleanable, memory, throttle, now_ms) {
             Ok(cleaned) => {
-                if let Err(error) = dirs.checkpoint_cleaned(&self.log) {
+                let checkpointed = dirs.checkpoint_cleaned(&self.log);
+                if let Err(error) = checkpointed.and_then(|()| self.log.forget_compaction_end()) {
                     tracing::error!(%error, "failed to write cleaner-offset-checkpoint");
                 }
                 Some(cleaned)

@@ -298,9 +298,7 @@ impl Log {
         let local_offsets = self.local_start_offset()..self.log_end_offset();
 
         for gap in missing {
-            let is_compacted = self
-                .cleaned_to()
-                .is_some_and(|cleaned_to| gap.start < cleaned_to);
+            let is_compacted = self.may_have_compacted(gap.start);
             let is_damaged = damaged_ranges
                 .iter()
                 .any(|range| range.next_offset == gap.end);
@@ -369,10 +367,7 @@ impl Log {
     /// one that it was copied from. Damaged ranges and suspected gaps do not count. Reads all later
     /// batch headers, and blocks.
     pub fn is_compacted_from(&self, offset: i64) -> Result<bool> {
-        if self
-            .cleaned_to()
-            .is_some_and(|cleaned_to| cleaned_to > offset)
-        {
+        if self.may_have_compacted(offset) {
             return Ok(true);
         }
 

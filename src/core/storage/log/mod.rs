@@ -55,6 +55,7 @@
 pub mod append;
 mod checkpointed;
 mod close;
+mod compaction_end;
 mod damaged_segments;
 mod deferred_io;
 mod epochs;

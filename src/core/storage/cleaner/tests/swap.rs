@@ -104,6 +104,27 @@ fn a_crash_at_any_moment_of_a_cleaning_loses_nothing() {
     }
 }
 
+#[test]
+fn the_gap_of_an_interrupted_compaction_is_no_sign_of_a_lost_segment() {
+    let mut bench = Bench::new(compacted());
+    bench.put("first", Some("value"));
+    for _ in 0..30 {
+        bench.put("k", Some("0123456789"));
+    }
+
+    // The compaction stops once it has replaced the first segment.
+    let first_bytes = || bench.log.segments()[0].size_bytes();
+    let old_bytes = first_bytes();
+    let throttle = |_| first_bytes() == old_bytes;
+    let cleanable = Cleanable::of(&bench.log, 1000).unwrap();
+    let outcome = bench.log.clean(&cleanable, &MEMORY, &throttle, 1000);
+    assert!(matches!(outcome, Err(CleanError::Aborted)), "{outcome:?}");
+
+    bench.reopen(false);
+    assert_eq!(bench.log.suspected_gaps(), []);
+    assert!(bench.log.is_compacted_from(1).unwrap());
+}
+
 /// Returns a throttle that calls `action` after each batch.
 fn interrupt(action: impl Fn()) -> impl Fn(u64) -> bool {
     move |_| {
