@@ -46,6 +46,8 @@ pub struct Cluster {
     pub has_loss: Cell<bool>,
     /// Whether faults or operations run concurrently with that loss.
     pub is_disturbed: Cell<bool>,
+    /// Whether a request that clears or disables the ELR has failed, and may still take effect.
+    pub may_lose_elr: Cell<bool>,
     /// Whether the clients start new writes.
     pub has_load: Cell<bool>,
 
@@ -63,6 +65,7 @@ impl Cluster {
             streams: RefCell::default(),
             has_loss: Cell::new(false),
             is_disturbed: Cell::new(false),
+            may_lose_elr: Cell::new(false),
             has_load: Cell::new(true),
             next_broker_id: Cell::new(1),
             next_controller_id: Cell::new(FIRST_CONTROLLER_ID),

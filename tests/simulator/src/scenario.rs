@@ -230,7 +230,7 @@ async fn run_loss(
     // survive this only if a second replica had to store them (`min_isr`), and if the controller
     // remembers that replica as eligible (ELR, KIP-966). Without both, the loss runs alone.
     let runs_alone = one_in(4)
-        || LOSS_NEEDS_ELR.excuses(cluster.plan.min_isr < 2)
+        || LOSS_NEEDS_ELR.excuses(cluster.plan.min_isr < 2 || cluster.may_lose_elr.get())
         || LOSS_NEEDS_ELR.excuses(feature_level("eligible.leader.replicas.version").await? == 0);
     if runs_alone {
         actions.clear();

@@ -229,11 +229,12 @@ pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
     ensure!(!needs_elr(cluster), "the change clears the ELR");
     let resource_to_raise = permanent_topic_or_cluster().await?;
 
-    if one_in(4) {
+    let result = if one_in(4) {
         set_min_isr_on_one_broker(cluster).await
     } else {
         raise_min_isr(cluster, resource_to_raise).await
-    }
+    };
+    result.inspect_err(|_| cluster.may_lose_elr.set(true))
 }
 
 /// Returns whether an operation that clears or disables the ELR must be omitted.
@@ -304,7 +305,11 @@ pub async fn overwrite_settings(cluster: &Cluster) -> Result<()> {
         let mut connection = Connection::open(&address, "tool").await?;
         connection.call(ALTER_CONFIGS_VERSION, &request).await
     };
-    let response = tokio::time::timeout(5 * RETRY_INTERVAL, call).await??;
+    let response = tokio::time::timeout(5 * RETRY_INTERVAL, call).await;
+    if !targets_one_broker && !matches!(response, Ok(Ok(_))) {
+        cluster.may_lose_elr.set(true);
+    }
+    let response = response??;
 
     // The response has one result, because the request has one resource.
     let error_code = any(response.responses)?.error_code;
@@ -339,7 +344,11 @@ pub async fn change_features(cluster: &Cluster) -> Result<()> {
 
     info!("setting {levels:?}");
     let dry_run = false;
-    any_result(client.update_features(&levels, change, dry_run).await?)
+    let results = client.update_features(&levels, change, dry_run).await;
+    if results.is_err() && levels.get("eligible.leader.replicas.version") == Some(&0) {
+        cluster.may_lose_elr.set(true);
+    }
+    any_result(results?)
 }
 
 /// Passes a goal to the built-in balancer.
