@@ -439,7 +439,7 @@ impl QuorumMember {
                     // disk space or a file descriptor, and brokers must look for the new leader
                     // meanwhile.
                     if self.active.is_some() && !self.quorum.is_leader() {
-                        self.step_down();
+                        self.step_down()?;
                     }
                     self.save(&saved)?;
                 }
@@ -451,11 +451,11 @@ impl QuorumMember {
                     epoch, leader_id, ..
                 } => {
                     info!(epoch, leader_id, "following quorum leader");
-                    self.step_down();
+                    self.step_down()?;
                 }
                 Action::NoLeader { epoch } => {
                     info!(epoch, "quorum has no leader");
-                    self.step_down();
+                    self.step_down()?;
                 }
                 Action::HighWatermark(offset) => self.commit(offset)?,
                 Action::Send(call) => self.send(call),
@@ -522,11 +522,16 @@ impl QuorumMember {
         self.metadata.log.write_quorum_state(&state)
     }
 
-    /// Discards the uncommitted proposals and notifies their callers.
-    fn step_down(&mut self) {
+    /// Discards the uncommitted proposals and notifies their callers. Syncs the last records of
+    /// this leader, because a follower acknowledges its whole log with each fetch. Blocks.
+    fn step_down(&mut self) -> Result<(), MetadataLogError> {
         self.following.restart();
-        self.active = None;
+        if let Some(mut active) = self.active.take() {
+            let is_only_voter = false;
+            active.sync(is_only_voter)?;
+        }
         self.end_change(Err(not_leader()));
+        Ok(())
     }
 
     /// Applies and publishes the records before a new high watermark.

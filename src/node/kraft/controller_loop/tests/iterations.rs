@@ -4,10 +4,12 @@ use bytes::Bytes;
 use ottla_base::ManualClock;
 use ottla_base::ids::TopicIdPartition;
 use ottla_metadata::MetadataVersion;
+use ottla_metadata::raft::Action;
 use ottla_metadata::records::{NoOpRecord, RegisterBrokerRecord};
 use ottla_peers::Security;
 use ottla_peers::fetch::{Fetched, FetchedPartition};
 use ottla_storage::batch::BatchOptions;
+use ottla_storage::batch::control::ControlRecord;
 use ottla_tasks::run_blocking;
 
 use super::*;
@@ -254,4 +256,21 @@ async fn a_leader_processes_all_queued_events_between_two_rounds() {
 
     assert!(run_blocking(|| member.process(&mut commands, &mut events)).is_ok());
     assert!(events.is_empty());
+}
+
+#[tokio::test]
+async fn a_leader_that_steps_down_syncs_its_last_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut member = member(dir.path(), &[]);
+    let log = member.metadata.log.clone();
+
+    // A change of the voters is appended before the consensus module finds that it must resign.
+    let active = member.active.as_mut().unwrap();
+    let records = [ControlRecord::KRaftVersion(1)];
+    active.append_control(&records, 0).unwrap();
+    assert!(log.log().recovery_point() < log.log().log_end_offset());
+
+    let epoch = member.quorum.leader().0;
+    member.perform(vec![Action::NoLeader { epoch }]).unwrap();
+    assert_eq!(log.log().recovery_point(), log.log().log_end_offset());
 }
