@@ -22,7 +22,7 @@ use crate::batch::{AnyBatch, BatchHeader, BatchOptions};
 use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::error::{CleanError, StorageError};
 use crate::log::read::aborted_txns;
-use crate::log::{Log, ProducerSummary};
+use crate::log::Log;
 use crate::producer_state::{Marker, ProducerEntry};
 use crate::reads::Blocking;
 use crate::segment::index_of;
@@ -40,9 +40,7 @@ struct LostMarker {
 impl Log {
     /// Returns whether the replacement for lost records may need transaction markers.
     pub fn has_transactional_producers(&self) -> bool {
-        self.active_producers()
-            .iter()
-            .any(ProducerSummary::is_transactional)
+        self.lock_writer().has_transactional_producers()
     }
 
     /// Returns whether the last batch replaces lost records. Blocks.

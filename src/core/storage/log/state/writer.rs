@@ -20,6 +20,7 @@ use crate::batch::{BatchHeader, header};
 use crate::config::LogConfig;
 use crate::disk::Disk;
 use crate::error::StorageError;
+use crate::log::ProducerSummary;
 use crate::producer_state::{
     AppendOrigin, BatchMark, Marker, ProducerEntry, ProducerError, ProducerState, TransactionStart,
     VerificationGuard, Verifications,
@@ -99,6 +100,8 @@ fn offline_on_panic(writer: MutexGuard<'_, Writer>, disk: &Disk) -> impl DerefMu
 /// State protected by the append lock. A reference to it proves that the lock is held.
 pub(crate) struct Writer {
     producers: ProducerState,
+    /// Whether the log had transactional producers before the last expiration of producers.
+    had_transactional_producers: bool,
     verifications: Verifications,
     /// Producers whose last batch the leader failed to write, for example on a full disk, with the
     /// time of the failure.
@@ -119,6 +122,7 @@ impl Writer {
         let (jitter_seed, guard_seed) = Uuid::new_v4().as_u64_pair();
         Self {
             producers: ProducerState::default(),
+            had_transactional_producers: false,
             verifications: Verifications::new(guard_seed),
             failed_writes: HashMap::new(),
             snapshot_offset: 0,
@@ -130,6 +134,12 @@ impl Writer {
     #[inline]
     pub fn producers(&self) -> &ProducerState {
         &self.producers
+    }
+
+    /// Returns whether a current or expired producer has an open transaction or a marker.
+    pub fn has_transactional_producers(&self) -> bool {
+        let mut producers = self.producers.entries().map(ProducerSummary::from);
+        self.had_transactional_producers || producers.any(|producer| producer.is_transactional())
     }
 
     pub fn replace_producers(&mut self, producers: ProducerState) {
@@ -185,6 +195,8 @@ impl Writer {
         self.verifications.expire(now_ms, expiration_ms);
         self.failed_writes
             .retain(|_, failed_ms| is_recent_failure(*failed_ms, now_ms));
+
+        self.had_transactional_producers = self.has_transactional_producers();
         self.producers.expire(now_ms, expiration_ms)
     }
 

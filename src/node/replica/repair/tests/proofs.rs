@@ -1189,3 +1189,24 @@ fn a_follower_waits_for_its_leader_to_drop_a_hole_before_it_reports_the_loss() {
         pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
     }
 }
+
+#[test]
+fn a_follower_leaves_a_hole_to_its_leader_after_the_transactional_producer_has_expired() {
+    let mut pair = Pair::new("delete");
+    let (first, second) = (transactional(0, 0), keyed(1, [1]));
+    for node in 0..2 {
+        pair.log(node).set_config(Arc::default());
+        for batch in [&first, &second, &marker(2, 0, EndTxn::Commit)] {
+            pair.append_batch(node, batch);
+        }
+        pair.damage(node, first.len()..first.len() + second.len());
+    }
+    pair.restart(0, 50 << 30);
+    assert!(pair.log(0).was_unsynced(1));
+
+    pair.log(0).expire_producers(i64::MAX);
+    assert!(pair.log(0).active_producers().is_empty());
+    pair.repair_as_follower();
+    pair.repair_as_follower();
+    assert_eq!(pair.log(0).damaged_ranges().len(), 1);
+}
