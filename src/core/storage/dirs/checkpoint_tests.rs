@@ -163,17 +163,20 @@ fn checkpoints_are_lowered_before_the_append_after_a_truncation() {
 
 #[test]
 fn checkpoints_are_lowered_after_a_crash_that_follows_a_truncation() {
-    let (node, disk) = SimulatedDisk::node();
-    checkpointed(&node.start(), 0).truncate_to(6).unwrap();
+    // The checkpointed recovery point is 9, and must also be lowered if the log ends there.
+    for (end, expected) in [(6, [5, 6, 4, 4]), (9, [8, 9, 8, 4])] {
+        let (node, disk) = SimulatedDisk::node();
+        checkpointed(&node.start(), 0).truncate_to(end).unwrap();
 
-    // Only an unclean leader election truncates committed records.
-    let path = node.paths[0].join(HIGH_WATERMARK);
-    let lowered = std::fs::read_to_string(&path).unwrap().replace(" 10", " 6");
-    std::fs::write(&path, lowered).unwrap();
+        // Only an unclean leader election truncates committed records.
+        let path = node.paths[0].join(HIGH_WATERMARK);
+        let content = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(&path, content.replace(" 10", &format!(" {end}"))).unwrap();
 
-    let dirs = node.start();
-    append(&dirs.get(&partition(0)).unwrap(), 20);
-    assert_eq!(disk.durable(&node), [5, 6, 4, 4].map(Some));
+        let dirs = node.start();
+        append(&dirs.get(&partition(0)).unwrap(), 20);
+        assert_eq!(disk.durable(&node), expected.map(Some));
+    }
 }
 
 #[test]
