@@ -1,0 +1,76 @@
+//! Holes: damaged ranges of unsynced records, which no replica has after a power failure.
+
+use super::*;
+
+#[test]
+fn a_hole_with_too_few_offsets_for_its_markers_waits_for_an_operator() {
+    let mut pair = Pair::new("delete");
+    let size = keyed(0, [0]).len();
+
+    // Two transactions are open before a hole of one offset, on both replicas.
+    for node in 0..2 {
+        for producer_id in 0..2 {
+            pair.append_batch(node, &transactional(producer_id, producer_id));
+        }
+        pair.append(node, 2..5);
+        pair.damage(node, 2 * size..3 * size);
+    }
+
+    pair.restart(0, 50 << 30);
+    assert!(pair.log(0).was_unsynced(2));
+
+    // The first round accepts the unsynced loss, and the later ones fail to drop it.
+    pair.repair();
+    for _ in 0..2 {
+        pair.repair();
+        assert_eq!(pair.lost(), [(2, 3)]);
+        assert_eq!(pair.offsets(), [0, 1]);
+    }
+
+    // Offset 2 is now an abort marker.
+    pair.nodes[0].partition(0).accept_loss(2..3);
+    pair.repair();
+    assert!(pair.log(0).damaged_ranges().is_empty());
+    assert_eq!(pair.offsets(), [0, 1, 2, 3, 4]);
+}
+
+#[test]
+fn a_follower_waits_for_its_leader_to_drop_a_hole_before_it_reports_the_loss() {
+    let mut pair = Pair::new("delete");
+    let size = keyed(0, [0]).len();
+    for node in 0..2 {
+        pair.append_batch(node, &transactional(0, 0));
+        pair.append(node, 1..5);
+        pair.damage(node, 2 * size..3 * size);
+    }
+    pair.restart(0, 50 << 30);
+    assert!(pair.log(0).was_unsynced(2));
+
+    // This leader never drops the hole.
+    for lost in [vec![], vec![(2, 3)]] {
+        pair.repair_as_follower();
+        assert_eq!((pair.offsets(), pair.lost()), (vec![0, 1], lost));
+        pair.nodes[0].clock.advance(SOURCE_WAIT_MS);
+    }
+}
+
+#[test]
+fn a_follower_leaves_a_hole_to_its_leader_after_the_transactional_producer_has_expired() {
+    let mut pair = Pair::new("delete");
+    let (first, second) = (transactional(0, 0), keyed(1, [1]));
+    for node in 0..2 {
+        pair.log(node).set_config(Arc::default());
+        for batch in [&first, &second, &marker(2, 0, EndTxn::Commit)] {
+            pair.append_batch(node, batch);
+        }
+        pair.damage(node, first.len()..first.len() + second.len());
+    }
+    pair.restart(0, 50 << 30);
+    assert!(pair.log(0).was_unsynced(1));
+
+    pair.log(0).expire_producers(i64::MAX);
+    assert!(pair.log(0).active_producers().is_empty());
+    pair.repair_as_follower();
+    pair.repair_as_follower();
+    assert_eq!(pair.log(0).damaged_ranges().len(), 1);
+}
