@@ -283,12 +283,41 @@ impl Log {
 
     /// Records the offset gaps that startup has found. Those of a tiered log are compared with
     /// remote storage first.
-    pub(super) fn record_gaps_between_segments(&self, missing: Vec<Range<i64>>) {
+    pub(super) fn record_gaps_between_segments(&self, mut missing: Vec<Range<i64>>) {
+        // The end of a damaged segment is known only now, after its recovery. If it is unreadable,
+        // the readers find that damage.
+        for segment in self.segments().iter() {
+            if let Ok(Some(gap)) = self.gap_after_damaged(segment)
+                && missing.iter().all(|known| known.end != gap.end)
+            {
+                missing.push(gap);
+            }
+        }
+        missing.sort_by_key(|gap| gap.start);
+
         if self.config.load().remote.is_some() {
             self.gaps.set_uncompared(missing);
         } else {
             self.suspect_missing_segments(&missing);
         }
+    }
+
+    /// Returns the offsets between the last batch of a damaged segment and the next segment, unless
+    /// they are damaged themselves.
+    fn gap_after_damaged(&self, segment: &Segment) -> Result<Option<Range<i64>>> {
+        let damage = self.damage_in(segment);
+        let Some((last, (size, end_offset))) = damage.last().zip(self.extent_of(segment)) else {
+            return Ok(None);
+        };
+
+        let file = segment.open_log()?;
+        let mut walk = segment.walk_headers(&file, 0, size, &damage);
+        let mut start = last.next_offset;
+        while let Some(next) = walk.next_header() {
+            let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
+            start = start.max(batch.next_offset());
+        }
+        Ok((start < end_offset).then_some(start..end_offset))
     }
 
     /// Suspects the offsets that startup has found `missing` between segments, unless compaction or

@@ -74,3 +74,31 @@ fn a_follower_leaves_a_hole_to_its_leader_after_the_transactional_producer_has_e
     pair.repair_as_follower();
     assert_eq!(pair.log(0).damaged_ranges().len(), 1);
 }
+
+#[test]
+fn an_offset_gap_after_a_segment_with_a_hole_is_repaired() {
+    let mut pair = Pair::filled();
+    let size = keyed(0, [0]).len();
+
+    // An old copy of the first segment has a hole, lacks its last batch, and has no indexes.
+    let path = pair.file(0, FileKind::Log, 0);
+    let mut bytes = fs::read(&path).unwrap();
+    bytes.truncate(4 * size);
+    bytes[size..2 * size].fill(0);
+    pair.log(0).flush().unwrap();
+    fs::write(path, bytes).unwrap();
+    for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
+        fs::remove_file(pair.file(0, kind, 0)).unwrap();
+    }
+
+    pair.restart(0, 50 << 30);
+    assert_eq!(
+        pair.log(0).suspected_gaps(),
+        vec![Range { start: 4, end: 5 }]
+    );
+
+    // The first round repairs the hole, and the second one the gap.
+    pair.repair();
+    pair.repair();
+    assert_eq!(pair.offsets(), Vec::from_iter(0..15));
+}
