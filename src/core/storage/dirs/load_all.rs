@@ -175,8 +175,8 @@ impl LogDirs {
 
         // A checkpoint entry is above the log end if the process has crashed after a truncation, or
         // a power failure has removed records. It must be lowered before the log reuses these
-        // offsets. So must a recovery point at the log end: after a roll, recovery would trust the
-        // completed segment, whose indexes only a clean shutdown has synced.
+        // offsets. After a crash, a recovery point at the log end must be lowered too. Otherwise,
+        // recovery would trust the unsynced indexes of the active segment once it has rolled.
         let is_at_log_end = checkpointed.recovery_point == log.log_end_offset();
         let covers_unsynced_indexes = is_at_log_end
             && !checkpointed.clean_shutdown

@@ -284,8 +284,8 @@ impl Log {
     /// Records the offset gaps that startup has found. Those of a tiered log are compared with
     /// remote storage first.
     pub(super) fn record_gaps_between_segments(&self, mut missing: Vec<Range<i64>>) {
-        // The end of a damaged segment is known only now, after its recovery. If it is unreadable,
-        // the readers find that damage.
+        // The end of a damaged segment is known only after its recovery. A read error is ignored
+        // here, because a fetch of these offsets reports it.
         for segment in self.segments().iter() {
             if let Ok(Some(gap)) = self.gap_after_damaged(segment)
                 && missing.iter().all(|known| known.end != gap.end)
