@@ -721,6 +721,22 @@ def test_damaged_segment_is_not_copied(ctx):
     expect_values(cluster, "t", ["a", "b"])
 
 
+def test_only_replica_is_repaired_from_its_remote_copy(ctx):
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1], segment_ms=1, remote_storage_enable="true", local_retention_ms=-2)
+    for value in ("a", "b", "c"):
+        time.sleep(0.01)
+        cluster.write("t", value)
+    eventually(lambda: offset(cluster, "t", LATEST_TIERED) >= 1, "two segments are copied")
+
+    cluster[1].stop()
+    cluster[1].flip_bit("t", 0)
+    cluster[1].start()
+    ottla("scrub", "t", "-b", cluster[1].bootstrap)
+    eventually(lambda: "repaired damaged segments" in cluster[1].log_text(), "it is repaired")
+    expect_values(cluster, "t", ["a", "b", "c"])
+
+
 def test_damage_during_a_copy(ctx):
     """A segment that is damaged after its verification is repaired and copied again."""
     cluster = tiered_cluster(

@@ -307,7 +307,11 @@ impl Tier {
         if end > log.log_start_offset() {
             partition.update_remote_stats(|stats| stats.copied_end = end);
         }
+        let has_new_copies = end > log.tiered_end();
         log.set_tiered_end(end, truncations);
+        if has_new_copies {
+            partition.repair_if_damaged();
+        }
 
         // Only the leader copies segments.
         let due = match log.config().remote {

@@ -108,8 +108,12 @@ impl RemoteTier for Tier {
         // segment that exists would be reported as lost.
         let is_loaded = self.metadata.is_loaded(partition.id());
 
+        let is_remote = |offset| {
+            offset < log.local_start_offset()
+                || (reader.replaces_local_records && offset < log.tiered_end())
+        };
         let mut offset = options.offset;
-        while offset < log.local_start_offset() {
+        while is_remote(offset) {
             if offset >= visible_end || wants_no_records {
                 return Ok(empty);
             }
@@ -449,7 +453,7 @@ mod tests {
             };
             let reader = RemoteReader {
                 response_bytes,
-                records_max: None,
+                ..RemoteReader::default()
             };
 
             assert_eq!(read_bytes_max(&options, reader, first_bytes, 100), expected);

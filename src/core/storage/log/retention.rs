@@ -160,8 +160,19 @@ impl Log {
     /// are below the log start offset.
     fn count_without_pending_copy(&self) -> usize {
         let segments = self.segments.load();
-        let end = self.tiered_end().max(self.log_start_offset());
-        index_of(&segments, end)
+        let log_start = self.log_start_offset();
+        let mut end = self.tiered_end();
+
+        // Only the repair of a damaged segment adds its batches to a producer state that lacks
+        // them. Without it, an abort could be indexed with too late a start.
+        let damaged_ranges = self.damage.ranges();
+        if self.damage.was_skipped()
+            && let Some(range) = damaged_ranges.iter().find(|it| it.next_offset > log_start)
+        {
+            end = end.min(range.segment_base);
+        }
+
+        index_of(&segments, end.max(log_start))
     }
 
     /// Compares the maximum timestamps of the segments that appear to be expired with their

@@ -244,19 +244,6 @@ impl ProducerState {
         }
     }
 
-    /// Makes the transaction of a producer start at `first_offset`, and opens it if necessary.
-    pub(crate) fn set_transaction_start(&mut self, producer_id: i64, first_offset: i64) {
-        let entry = self
-            .entries
-            .entry(producer_id)
-            .or_insert_with(|| ProducerEntry::new(producer_id));
-
-        if let Some(previous) = entry.txn_first_offset.replace(first_offset) {
-            self.ongoing.remove(&previous);
-        }
-        self.ongoing.insert(first_offset, producer_id);
-    }
-
     /// Removes completed transactions whose markers are below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
         self.ending

@@ -432,7 +432,7 @@ impl ReadPass {
     ) -> Result<ReadResult, ReplicaError> {
         let reader = RemoteReader {
             response_bytes: self.remote_bytes,
-            records_max: None,
+            ..RemoteReader::default()
         };
         let records = replica.read_remote(options, reader);
 

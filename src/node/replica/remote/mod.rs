@@ -32,6 +32,8 @@ pub struct RemoteReader {
     /// Set if the request uses only this many of the returned records, and the next one reads the
     /// others again.
     pub records_max: Option<i64>,
+    /// Set by the repair, which needs the remote copy of records that are still on the disk.
+    pub replaces_local_records: bool,
 }
 
 /// The remote segments of the partitions of this node.

@@ -40,20 +40,21 @@ use ottla_metadata::image;
 use ottla_peers::PeerError;
 use ottla_peers::fetch::{Fetch, PartitionToFetch};
 use ottla_peers::list_offsets::OffsetSpec;
-use ottla_storage::{Log, ReadError};
+use ottla_storage::{Blocking, Log, ReadBound, ReadError, ReadOptions};
 use ottla_tasks::{critical, spawn_blocking};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::remote::RemoteReader;
 use crate::replication::{Connect, Leader, OffsetQuery};
 use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
 use log_copy::CatchUpReads;
 use round::{AcceptedLoss, Outcome, Round, overlaps};
 pub(crate) use sources::Response;
-use sources::{Source, Sources, offsets_of};
+use sources::{REMOTE_STORAGE, Source, Sources, offsets_of};
 
 /// Replica id of a repair in Fetch requests. Apache Kafka uses it to copy a replica to another log
 /// directory.
@@ -232,12 +233,10 @@ impl Partition {
         for range in log.damaged_ranges().iter() {
             let offsets = range.first_offset.max(log.local_start_offset())..range.next_offset;
 
-            // Offsets below `tiered_end` have a remote copy, so they do not count as lost. They are
-            // readable again once local retention has deleted the segment.
             let lost_parts: Vec<_> = last_round
                 .lost
                 .iter()
-                .filter(|lost| overlaps(lost, &offsets) && lost.end > log.tiered_end())
+                .filter(|lost| overlaps(lost, &offsets))
                 .collect();
 
             if !lost_parts.is_empty() {
@@ -279,8 +278,9 @@ impl Partition {
         self.repair_if_damaged();
     }
 
-    /// Starts the next round at once. Called when the role of the replica or the ISR has changed.
-    pub(crate) fn repair_if_damaged(&self) {
+    /// Starts the next round at once. Called when the role of the replica, the ISR or the remote
+    /// segments have changed.
+    pub fn repair_if_damaged(&self) {
         let log = self.log();
         if !log.damaged_ranges().is_empty() || !log.suspected_gaps().is_empty() {
             self.repair.retry.notify_one();
@@ -689,7 +689,7 @@ impl Repairs {
     /// Returns their size in bytes.
     async fn send_fetches(
         &self,
-        partition: &Partition,
+        partition: &Arc<Partition>,
         leader_epoch: i32,
         mut requests: mpsc::UnboundedReceiver<RoundFetch>,
     ) -> u64 {
@@ -708,6 +708,9 @@ impl Repairs {
                 .entry(broker_id)
                 .or_insert_with(|| self.client_of(partition, broker_id));
             let response = match client {
+                None if broker_id == REMOTE_STORAGE.broker_id => {
+                    fetch_remote(partition, offset).await
+                }
                 Some(client) => {
                     let request = fetch(&**client, partition, leader_epoch, offset);
                     self.send_unless_skipped(broker_id, request).await
@@ -870,6 +873,42 @@ async fn fetch(
         }
         _ => Response::Unavailable,
     })
+}
+
+/// Reads the remote copy of the batches from `offset` on.
+async fn fetch_remote(partition: &Arc<Partition>, offset: i64) -> Response {
+    let tiered_end = partition.log().tiered_end();
+    if offset >= tiered_end {
+        return Response::Missing { next_offset: None };
+    }
+
+    let options = ReadOptions {
+        blocking: Blocking::Forbidden,
+        ..ReadOptions::new(offset, FETCH_BYTES as usize, ReadBound::LogEnd)
+    };
+    let reader = RemoteReader {
+        replaces_local_records: true,
+        ..RemoteReader::default()
+    };
+
+    let downloaded = Arc::new(Notify::new());
+    let _registration = partition.register(&downloaded);
+    let read = async {
+        loop {
+            match partition.read_remote(&options, reader) {
+                Err(ReplicaError::RemotePending) => downloaded.notified().await,
+                result => return result.ok()?.downloaded,
+            }
+        }
+    };
+
+    match tokio::time::timeout(FETCH_TIMEOUT, read).await {
+        Ok(Some(records)) => Response::Records {
+            records,
+            high_watermark: tiered_end,
+        },
+        Ok(None) | Err(_) => Response::Unavailable,
+    }
 }
 
 /// Returns the next offset that a replica may have after it has rejected `offset` as out of range,

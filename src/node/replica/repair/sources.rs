@@ -12,7 +12,8 @@
 //!
 //! `Sources::find` is the entry point. It fetches from each replica in turn (`find_on`), takes the
 //! batches of the response as long as their offsets and epochs pass these checks
-//! (`accept_batches`), and returns the best result.
+//! (`accept_batches`), and returns the best result. Remote storage is the last source of a tiered
+//! log.
 
 use std::ops::Range;
 
@@ -34,6 +35,12 @@ pub(super) struct Source {
     pub broker_id: i32,
     pub is_in_sync: bool,
 }
+
+/// The remote segments of this log. They have only committed records.
+pub(super) const REMOTE_STORAGE: Source = Source {
+    broker_id: -1,
+    is_in_sync: true,
+};
 
 /// Response of a replica to a Fetch request.
 pub(crate) enum Response {
@@ -158,6 +165,17 @@ impl Sources<'_> {
                     // for.
                     fallbacks.must_wait |= source.is_in_sync || local != Local::Readable;
                 }
+            }
+        }
+
+        if local == Local::Damaged && offsets.start < self.log.tiered_end() {
+            match self.find_on(REMOTE_STORAGE, &offsets, floor) {
+                Found::Batches(copy) if !copy.batches.is_empty() => return Found::Batches(copy),
+                // The gap may be an earlier loss, so another replica may still have the records.
+                Found::Batches(Batches { next_offset, .. }) | Found::Missing { next_offset } => {
+                    fallbacks.missing_end = fallbacks.missing_end.min(next_offset);
+                }
+                Found::Unavailable => fallbacks.must_wait = true,
             }
         }
 

@@ -134,6 +134,7 @@ impl SharePartition {
         let reader = RemoteReader {
             records_max: Some(read.records_max),
             response_bytes: read.response_bytes,
+            ..RemoteReader::default()
         };
         let Some(result) = read_local_or_remote(&partition, &request, reader)? else {
             return Ok(None);

@@ -189,7 +189,6 @@ impl Log {
         let writer = self.lock_writer();
         producers.add_idle_producers(writer.producers());
         drop(writer);
-        self.restore_remote_transactions(&mut producers)?;
 
         // The replay may have found new damage, but has added it only to the local copy of the
         // ranges. Scanning those segments again publishes it.
@@ -201,26 +200,6 @@ impl Log {
             self.record_skipped_damage();
         }
         Ok(producers)
-    }
-
-    /// Takes the starts of aborted transactions in remote storage from the transaction indexes.
-    ///
-    /// Local retention can remove a damaged segment before its repair. The snapshot after that
-    /// segment then still lacks the damaged batches. Blocks.
-    fn restore_remote_transactions(&self, producers: &mut ProducerState) -> Result<()> {
-        let local_start = self.local_start_offset();
-        if !self.damage.was_skipped() || local_start <= self.log_start_offset() {
-            return Ok(());
-        }
-
-        let aborted = match self.aborted_entries(producers.end_offset(), local_start) {
-            Err(error) if error.is_transient() => return Err(error.into()),
-            intact_or_damaged => intact_or_damaged.unwrap_or_default(),
-        };
-        for txn in aborted {
-            producers.set_transaction_start(txn.producer_id, txn.first_offset);
-        }
-        Ok(())
     }
 
     /// Marks the segment that contains `offsets.start` for a repair, although it is readable. The

@@ -528,28 +528,36 @@ fn a_rewrite_does_not_restore_an_epoch_that_the_leader_has_corrected() {
 }
 
 #[test]
-fn a_rewrite_keeps_the_start_of_a_transaction_in_a_damaged_segment_that_is_tiered() {
+fn local_retention_keeps_a_damaged_segment_until_the_producer_state_has_its_batches() {
     let mut bench = Bench::new(LogConfig::clone(&super::tiering::tiered()));
     bench.append(1000, &["first"]);
     bench.log.roll_now(0).unwrap();
     data(&bench, 7, 0, 0, &["damaged"], true).unwrap();
     data(&bench, 7, 0, 1, &["remote"], true).unwrap();
     bench.log.roll_now(0).unwrap();
-    end(&bench, 7, 1, EndTxn::Abort);
-    let aborted = bench.log.aborted_transactions(0, 4).unwrap();
+    let remote_copy = fs::read(bench.log.path().join(FileKind::Log.file_name(1))).unwrap();
 
     // Recovery writes the snapshot at offset 3 again, without the damaged batch.
     restart_with_damage(&mut bench, 1, "log", |log| log[70] ^= 1);
     bench.restart(Checkpointed {
-        high_watermark: 4,
+        high_watermark: 3,
         ..synced_to(1)
     });
+    end(&bench, 7, 1, EndTxn::Abort);
+    bench.log.raise_high_watermark(4);
 
-    // Local retention removes the damaged segment before its repair.
     bench.log.set_tiered_end(3, bench.log.truncations());
-    assert_eq!(bench.log.apply_retention(i64::MAX).unwrap(), 2);
-    let before = bench.log.aborted_transactions(0, 4).unwrap();
-    drop_damage(&bench.log, 3..4).unwrap();
-    let after = bench.log.aborted_transactions(0, 4).unwrap();
-    assert_eq!([&before, &after], [&aborted; 2]);
+    assert_eq!(bench.log.apply_retention(i64::MAX).unwrap(), 1);
+
+    let mut rewrite = bench.log.rewrite(1..3, 0).unwrap();
+    let (damaged, intact) = remote_copy.split_at(batch_bytes(&remote_copy));
+    for bytes in [damaged, intact] {
+        let batch = AnyBatch::parse(bytes).unwrap();
+        rewrite.append(&batch, bytes).unwrap();
+    }
+    rewrite.finish(false).unwrap();
+
+    assert_eq!(bench.log.apply_retention(i64::MAX).unwrap(), 1);
+    let aborted = bench.log.aborted_transactions(3, 4).unwrap();
+    assert_eq!(aborted[0].first_offset, 1);
 }
