@@ -192,6 +192,26 @@ def test_gap_is_not_copied_while_a_replica_may_have_it(ctx):
     expect_values(cluster, "t", values)
 
 
+def test_gap_inside_a_segment_is_filled_before_its_copy(ctx):
+    """No start finds such a gap. A follower has it after it has fetched from a leader with a loss."""
+    cluster = tiered_cluster(ctx, 3)
+    cluster.create("t", [1, 2], **DELAYED | {"segment_ms": 3_600_000})
+    values = write_local_segments(cluster, 3)
+
+    for node_id in (2, 1):
+        cluster[node_id].stop()
+    (segment,) = cluster[1].segments("t")
+    data = segment.read_bytes()
+    _, second, third = text_batches.decode(data)
+    segment.write_bytes(data[: second.position] + data[third.position :])
+    for node_id in (1, 2):
+        cluster[node_id].start()
+
+    cluster.wait_for("t", isr=[1, 2])
+    copy_all(cluster)
+    expect_values(cluster, "t", values)
+
+
 @pytest.mark.parametrize("replicas", [[1], [1, 2]], ids=["one", "two"])
 def test_gap_of_all_replicas(ctx, replicas):
     """A gap that earlier compaction may have left stops neither consumers nor copies."""

@@ -53,6 +53,9 @@ use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT};
 const INDEX_INTERVAL_BYTES: u64 = 64 << 10;
 /// Size of a read from a segment file, after which the thread may yield its core.
 const READ_BYTES: usize = 128 << 10;
+/// Number of offset gaps from which a segment counts as the copy of a compacted one. The other
+/// replicas are not searched for its gaps, because each one takes a request.
+const COMPACTED_GAPS_MIN: usize = 100;
 
 /// Returns the memory that an upload needs.
 pub fn memory_bytes(settings: &TieredSettings) -> u64 {
@@ -78,7 +81,8 @@ struct Source {
     max_timestamp_ms: i64,
     /// Whether the first batch is compressed.
     starts_compressed: bool,
-    has_offset_gaps: bool,
+    /// The first [`COMPACTED_GAPS_MIN`] ranges of offsets without batches.
+    gaps: Vec<Range<i64>>,
 }
 
 /// The identity and the contents of an upload, which are kept after a failure.
@@ -534,7 +538,7 @@ impl Source {
         // Before a failure of the scan is returned, the log must learn of the damage. An offset gap
         // may be damage too, because only compaction leaves gaps in an intact segment.
         let may_be_damaged = match &scanned {
-            Ok(source) => source.has_offset_gaps && log.is_uncompacted(),
+            Ok(source) => !source.gaps.is_empty() && log.is_uncompacted(),
             Err(_) => true,
         };
         if may_be_damaged {
@@ -544,11 +548,22 @@ impl Source {
             partition.verify_for_copy(offsets)?;
         }
 
-        scanned.map_err(|why| {
+        let source = scanned.map_err(|why| {
             TierError::Local(format!(
                 "the segment at offset {base_offset} cannot be read: {why}"
             ))
-        })
+        })?;
+
+        // An earlier process may have fetched a gap from a leader that had lost the records. After
+        // the upload, the replica that still has them would delete them.
+        let may_be_loss = log.is_uncompacted() && source.gaps.len() < COMPACTED_GAPS_MIN;
+        if may_be_loss && log.suspect_gaps_before_copy(&source.gaps) {
+            return Err(TierError::Local(format!(
+                "the segment at offset {base_offset} has an offset gap; searching the other \
+                 replicas for its records"
+            )));
+        }
+        Ok(source)
     }
 
     /// Verifies the batches of a segment, and builds its indexes. Blocks.
@@ -561,7 +576,12 @@ impl Source {
         let mut indexes = IndexBuilder::new(offsets.start);
         let mut next_offset = offsets.start;
         let mut starts_compressed = false;
-        let mut has_offset_gaps = false;
+        let mut gaps = Vec::new();
+        let mut record_gap = |gap: Range<i64>| {
+            if !gap.is_empty() && gaps.len() < COMPACTED_GAPS_MIN {
+                gaps.push(gap);
+            }
+        };
 
         while let Some(next) = batches.next_complete() {
             let (positioned, bytes) = next.map_err(|error| error.to_string())?;
@@ -574,7 +594,7 @@ impl Source {
             }
 
             digest.update(bytes);
-            has_offset_gaps |= first_offset > next_offset;
+            record_gap(next_offset..first_offset);
             next_offset = batch.next_offset();
             if position == 0
                 && let AnyBatch::Current(header) = batch
@@ -583,6 +603,7 @@ impl Source {
             }
             indexes.add(&batch, position);
         }
+        record_gap(next_offset..offsets.end);
         indexes.flush_time_entry();
 
         // Retention uses the modification time for records without a timestamp.
@@ -599,7 +620,7 @@ impl Source {
             time_index: indexes.time_index,
             max_timestamp_ms,
             starts_compressed,
-            has_offset_gaps: has_offset_gaps || next_offset < offsets.end,
+            gaps,
         })
     }
 }

@@ -281,6 +281,20 @@ impl Log {
         self.disk().report_damage();
     }
 
+    /// Suspects the ascending `gaps` of a segment that is about to be copied to remote storage, and
+    /// returns whether the copy must wait for that. Each gap is suspected only once, so that the
+    /// copy proceeds if no replica has its records.
+    pub fn suspect_gaps_before_copy(&self, gaps: &[Range<i64>]) -> bool {
+        let mut is_suspected = false;
+        for gap in gaps {
+            if gap.end > self.local_start_offset() && self.gaps.raise_reported_end(gap.end) {
+                self.suspect_offset_gap(gap.clone());
+                is_suspected = true;
+            }
+        }
+        is_suspected
+    }
+
     /// Records the offset gaps that startup has found. Those of a tiered log are compared with
     /// remote storage first.
     pub(super) fn record_gaps_between_segments(&self, mut missing: Vec<Range<i64>>) -> Result<()> {

@@ -9,6 +9,7 @@
 //!   It becomes suspected only after that comparison.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -17,6 +18,8 @@ pub(crate) struct Gaps {
     suspected: Mutex<Vec<Range<i64>>>,
     /// The gaps that are not compared with remote storage yet.
     uncompared: Mutex<Vec<Range<i64>>>,
+    /// Offset below which the gaps have been suspected before a copy to remote storage.
+    reported_end: AtomicI64,
     /// Whether the log ended before its checkpointed recovery point at startup.
     has_lost_end: bool,
 }
@@ -26,6 +29,7 @@ impl Gaps {
         Self {
             suspected: Mutex::default(),
             uncompared: Mutex::default(),
+            reported_end: AtomicI64::new(0),
             has_lost_end,
         }
     }
@@ -48,6 +52,11 @@ impl Gaps {
 
     pub fn clear_suspected(&self, examined: &[Range<i64>]) {
         self.suspected.lock().retain(|gap| !examined.contains(gap));
+    }
+
+    /// Records that a copy has reported the gaps up to `end`. Returns whether that is news.
+    pub fn raise_reported_end(&self, end: i64) -> bool {
+        self.reported_end.fetch_max(end, Ordering::AcqRel) < end
     }
 
     pub fn uncompared(&self) -> Vec<Range<i64>> {
