@@ -10,6 +10,10 @@
 //! The original may be truncated during the move, if this replica is a follower. A log counts its
 //! truncations, and the copy starts again whenever that count changes.
 //!
+//! As in Apache Kafka, the controller assigns the replica to the new directory before the copy
+//! replaces the original (KIP-858). After a crash, a start without that directory would otherwise
+//! create an empty replica in the old one.
+//!
 //! The `changes` lock of the replica manager is held to start a move, to swap the logs and to
 //! delete the copy, so that no metadata delta deletes the partition at the same time.
 
@@ -18,6 +22,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_base::ids::DIRECTORY_LOST;
 use ottla_base::{ErrorCode, FileSlice, TopicPartition, Uuid};
 use ottla_storage::batch::AnyBatch;
 use ottla_storage::{AppendError, Log, ReadBound, ReadError, ReadOptions, StorageError};
@@ -165,8 +170,17 @@ impl ReplicaManager {
     }
 }
 
-/// Returns whether a repair may still add records at an offset gap that a copy has skipped.
-fn may_fill_gap(log: &Log) -> bool {
+impl Partition {
+    /// Returns the log directory to which the controller should assign this replica.
+    pub(crate) fn dir_to_report(&self) -> Uuid {
+        // The controller elects another leader only if the assigned directory has failed.
+        let next_dir = self.next_dir.lock().filter(|_| !self.is_offline());
+        next_dir.unwrap_or_else(|| self.log().dir_id())
+    }
+}
+
+/// Returns whether a repair may still add records at an offset gap that readers skip.
+pub(crate) fn may_fill_gap(log: &Log) -> bool {
     // The order of these reads follows the steps of a repair, so that none is missed.
     let is_requested = |(_, requested): &(_, Option<Range<i64>>)| {
         requested
@@ -184,7 +198,8 @@ enum Step {
     Done,
     /// The move was cancelled, or the original was closed.
     Aborted,
-    /// The original was truncated or awaits a repair, or the copy has not reached its log end.
+    /// The original was truncated or awaits a repair, the copy has not reached its log end, or the
+    /// controller has not assigned the new directory yet.
     Again,
 }
 
@@ -202,12 +217,14 @@ impl Move {
     /// until finished.
     pub fn run(&self) -> Result<bool, ReplicaError> {
         let outcome = self.copy_until_replaced();
+
+        // Report the directory that has the log now. A later move may have set its own target.
+        let is_own_target = |dir: &mut Uuid| *dir == self.dir_id();
+        self.partition.next_dir.lock().take_if(is_own_target);
+        self.manager.cluster.writability_changed.notify_one();
+
         match outcome {
-            Ok(true) => {
-                // This starts the report of the new directory to the controller.
-                self.manager.cluster.writability_changed.notify_one();
-                self.checkpoint();
-            }
+            Ok(true) => self.checkpoint(),
             Ok(false) => {}
             Err(_) => self.delete_copy(),
         }
@@ -265,7 +282,7 @@ impl Move {
             let local_start = current.local_start_offset();
             let error = match self.copy_and_replace(&current, truncations) {
                 Ok(Step::Again) if current.truncations() != truncations => continue,
-                // The original has an offset gap, which only its next append or a repair closes.
+                // The move waits for the controller, or for an append or a repair that closes a gap.
                 Ok(Step::Again) => {
                     std::thread::sleep(PAUSE_MAX);
                     continue;
@@ -342,6 +359,9 @@ impl Move {
         if self.is_aborted(current) {
             return Ok(Step::Aborted);
         }
+        if !self.request_assignment() {
+            return Ok(Step::Again);
+        }
 
         let is_replaced = self.partition.replace_log(&self.future, || {
             if may_fill_gap(current) || current.truncations() != truncations {
@@ -350,6 +370,26 @@ impl Move {
             self.promote_copy(current)
         })?;
         Ok(if is_replaced { Step::Done } else { Step::Again })
+    }
+
+    /// Asks the controller to assign the replica to the target directory, unless the metadata has
+    /// no directories. Returns whether the copy may replace the original.
+    fn request_assignment(&self) -> bool {
+        let previous = self.partition.next_dir.lock().replace(self.dir_id());
+        if previous != Some(self.dir_id()) {
+            self.manager.cluster.writability_changed.notify_one();
+        }
+
+        // LOST is as good as the target: with an offline directory, no start creates such a replica.
+        let has_directories = self
+            .manager
+            .image()
+            .features
+            .metadata_version()
+            .has_directories();
+        let state = self.partition.state().filter(|_| has_directories);
+        let assigned = state.and_then(|state| state.directory_of(self.manager.node_id()));
+        assigned.is_none_or(|dir| dir == self.dir_id() || dir == DIRECTORY_LOST)
     }
 
     /// Returns whether the remaining records are few enough to copy while appends are blocked.
@@ -498,6 +538,7 @@ mod tests {
     use std::time::Instant;
 
     use bytes::Bytes;
+    use ottla_metadata::records::{FeatureLevelRecord, PartitionChangeRecord};
     use ottla_storage::batch::{BatchBuilder, BatchOptions, ValidBatch};
     use ottla_storage::disk::{Disk, DiskOp, Faults};
     use ottla_storage::{AppendOrigin, TransactionStart};
@@ -831,6 +872,44 @@ mod tests {
 
         original.clear_suspected_gaps(&[gap]);
         assert!(!waits());
+    }
+
+    #[test]
+    fn a_move_waits_until_the_controller_has_assigned_the_new_directory() {
+        let mut node = TestNode::new(2);
+        let version = FeatureLevelRecord {
+            name: "metadata.version".into(),
+            feature_level: 25,
+        };
+        node.apply(&[version.into()]);
+        lead_in_first_dir(&mut node);
+        let led = node.partition(0);
+        let [old_dir, new_dir] = [node.dirs[0], node.dirs[1]];
+        let assign = |node: &mut TestNode, dir| {
+            node.change(PartitionChangeRecord {
+                directories: Some(vec![dir]),
+                ..PartitionChangeRecord::default()
+            });
+        };
+
+        for is_cancelled in [true, false] {
+            let replica_move = node.manager.start_move(led.name(), new_dir);
+            let replica_move = replica_move.unwrap().unwrap();
+            let step = replica_move.copy_and_replace(&led.log(), replica_move.truncations);
+            assert!(matches!(step.unwrap(), super::Step::Again));
+            assert_eq!(node.manager.pending_assignments(), [(led.id(), new_dir)]);
+
+            assign(&mut node, new_dir);
+            if is_cancelled {
+                node.manager.start_move(led.name(), old_dir).unwrap();
+                assert!(!replica_move.run().unwrap());
+                assert_eq!(node.manager.pending_assignments(), [(led.id(), old_dir)]);
+                assign(&mut node, old_dir);
+            } else {
+                assert!(replica_move.run().unwrap());
+            }
+            assert_eq!(node.manager.pending_assignments(), []);
+        }
     }
 
     /// Lets the syncs of directories fail for lack of descriptors, once a path has this suffix.

@@ -707,7 +707,7 @@ impl ReplicaManager {
             return unwritable::assignment_if_incomplete(node_id, state);
         }
 
-        let actual_dir = partition.log().dir_id();
+        let actual_dir = partition.dir_to_report();
         let is_unwritable = partition.is_unwritable();
         drop(hosted);
 

@@ -34,7 +34,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition};
+use ottla_base::{ErrorCode, TopicIdPartition, TopicPartition, Uuid};
 use ottla_metadata::image;
 use ottla_metadata::image::topics::NO_LEADER;
 use ottla_storage::batch::{ValidBatch, ValidationRules};
@@ -100,6 +100,8 @@ pub struct Partition {
     pub(super) throttled: Throttled,
     /// Whether this replica is the source or the destination of an automatic reassignment.
     pub(super) moving: MoveState,
+    /// The log directory whose copy of this replica is about to replace the log.
+    pub(super) next_dir: Mutex<Option<Uuid>>,
     /// Whether a write has failed, usually because the disk is full.
     pub(super) unwritable: Unwritable,
     /// Progress of restoring damaged records from other replicas.
@@ -145,6 +147,7 @@ impl Partition {
             threads,
             throttled: Throttled::default(),
             moving: MoveState::default(),
+            next_dir: Mutex::new(None),
             unwritable: Unwritable::default(),
             repair: RepairState::default(),
             stall: Stall::default(),
