@@ -26,6 +26,8 @@ pub(super) struct Unit<M: Machine> {
     pub delayed_responses: Vec<(Token, M::Response)>,
     pub then: AfterCommit<M>,
     pub transaction: Option<InTransaction>,
+    /// Whether the next unit has further records of the same outcome.
+    is_continued: bool,
     /// Upper limit of the size of the records in a batch.
     size_bytes: usize,
 }
@@ -81,6 +83,7 @@ pub(super) fn units<M: Machine>(
             delayed_responses,
             then,
             transaction,
+            is_continued: false,
             size_bytes,
         }]);
     }
@@ -95,6 +98,7 @@ pub(super) fn units<M: Machine>(
     };
     last.delayed_responses = delayed_responses;
     last.then = then;
+    last.is_continued = false;
     Ok(units)
 }
 
@@ -122,6 +126,7 @@ fn split<M: Machine>(
                 delayed_responses: Vec::new(),
                 then: without_resume(then),
                 transaction,
+                is_continued: true,
                 size_bytes,
             }),
         }
@@ -178,6 +183,16 @@ pub(super) fn next_batch<M: Machine>(
     }
 
     units.drain(..count).collect()
+}
+
+/// Adds the rest of a split outcome to the units of a `failed` batch. Otherwise, the last unit would
+/// report success for records that are not in the log.
+pub(super) fn take_continuation<M: Machine>(failed: &mut Vec<Unit<M>>, units: &mut Vec<Unit<M>>) {
+    if failed.last().is_some_and(|last| last.is_continued)
+        && let Some(last) = units.iter().position(|unit| !unit.is_continued)
+    {
+        failed.extend(units.drain(..=last));
+    }
 }
 
 /// Builds the batch from units that were [taken](next_batch) together.

@@ -408,7 +408,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     async fn append(&mut self) {
         let batch_bytes_max = self.log.batch_bytes_max();
         while !self.units.is_empty() {
-            let units = batches::next_batch(&mut self.units, batch_bytes_max);
+            let mut units = batches::next_batch(&mut self.units, batch_bytes_max);
             let batch = batches::build(&units, self.options.codec, self.options.clock.now_ms());
 
             self.lifo_slot.release();
@@ -420,7 +420,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
             match appended {
                 Ok(first_offset) => self.add_uncommitted(units, first_offset),
-                Err(error) => self.fail_units(units, client_error(error)),
+                Err(error) => {
+                    batches::take_continuation(&mut units, &mut self.units);
+                    self.fail_units(units, client_error(error));
+                }
             }
         }
     }

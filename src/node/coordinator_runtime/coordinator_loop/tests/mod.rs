@@ -34,6 +34,8 @@ struct Inner {
     has_resigned: bool,
     /// The error that every append returns.
     failure: Option<ErrorCode>,
+    /// The error that only the next append returns.
+    next_failure: Option<ErrorCode>,
     /// Delays appends, like a slow disk.
     appends_are_held: bool,
     /// Blocks reads, and with them the load of a shard.
@@ -73,7 +75,8 @@ impl CoordinatorLog for MemoryLog {
         }
 
         let first_offset = self.0.lock().end_offset;
-        if let Some(error) = self.0.lock().failure {
+        let next_failure = self.0.lock().next_failure.take();
+        if let Some(error) = next_failure.or(self.0.lock().failure) {
             return Err(error);
         }
 
@@ -379,6 +382,25 @@ async fn tombstones_are_split_into_batches() {
     assert!(log.batch_sizes()[40..].len() > 1);
     assert_eq!(offset_in(&shard.submit(fetch("group-0")).await), None);
     assert_eq!(offset_in(&shard.submit(fetch("group-39")).await), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_split_write_fails_with_its_first_batch() {
+    let log = MemoryLog::default();
+    let shard = loaded(&log).await;
+    for i in 0..40 {
+        shard.submit(commit(&format!("group-{i}"), i, "")).await;
+    }
+
+    log.set(|inner| inner.next_failure = Some(ErrorCode::NotEnoughReplicas));
+    let deleted = shard
+        .submit(Command::TopicsDeleted(vec![(Uuid::nil(), "t".to_owned())]))
+        .await;
+    assert_eq!(
+        deleted,
+        Response::Failed(ErrorCode::CoordinatorNotAvailable)
+    );
+    assert_eq!(log.batch_sizes().len(), 40);
 }
 
 #[tokio::test(start_paused = true)]
