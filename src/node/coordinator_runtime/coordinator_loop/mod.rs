@@ -137,8 +137,9 @@ enum Phase {
     Loading = 0,
     /// The shard serves requests.
     Active = 1,
-    /// The task has panicked. A new shard replaces this one after [`RELOAD_DELAY`].
-    Panicked = 2,
+    /// The task has panicked, or a repair has restored records that the machine lacks. A new shard
+    /// replaces this one after [`RELOAD_DELAY`].
+    Reloading = 2,
     /// The log could not be read, or this node no longer leads the partition. Clients have to look
     /// up the coordinator again.
     Closed = 3,
@@ -163,7 +164,7 @@ impl Lifecycle {
         match self.phase.load(Ordering::Acquire) {
             0 => Phase::Loading,
             1 => Phase::Active,
-            2 => Phase::Panicked,
+            2 => Phase::Reloading,
             _ => Phase::Closed,
         }
     }
@@ -174,8 +175,8 @@ impl Lifecycle {
     }
 
     /// A shard that is already closed stays closed.
-    fn set_panicked(&self) {
-        self.transition(Phase::Active, Phase::Panicked);
+    fn request_reload(&self) {
+        self.transition(Phase::Active, Phase::Reloading);
     }
 
     fn close(&self) {
@@ -193,9 +194,8 @@ impl Lifecycle {
 
 impl<M: Machine> ShardHandle<M> {
     /// Loads the partition and serves it until the handle is [closed](Self::close). `new_machine`
-    /// returns an empty machine for each attempt to load it. If the shard panics, it calls
-    /// `reload`, which must replace it. All earlier shards of the partition must be closed or have
-    /// panicked.
+    /// returns an empty machine for each attempt to load it. If the shard panics or is outdated, it
+    /// calls `reload`, which must replace it. No earlier shard of the partition may be active.
     pub fn open(
         new_machine: impl Fn() -> M + Send + Sync + 'static,
         log: impl CoordinatorLog,
@@ -342,8 +342,8 @@ impl<M: Machine> ShardHandle<M> {
         self.lifecycle.phase() == Phase::Closed
     }
 
-    fn has_panicked(&self) -> bool {
-        self.lifecycle.phase() == Phase::Panicked
+    fn needs_reload(&self) -> bool {
+        self.lifecycle.phase() == Phase::Reloading
     }
 
     /// Closes the shard when this node no longer leads the partition: waiting callers get an error,
@@ -358,7 +358,7 @@ impl<M: Machine> ShardHandle<M> {
         queued: impl FnOnce(oneshot::Sender<R>) -> Queued<M>,
     ) -> Result<oneshot::Receiver<R>, ErrorCode> {
         match self.lifecycle.phase() {
-            Phase::Loading | Phase::Panicked => return Err(ErrorCode::CoordinatorLoadInProgress),
+            Phase::Loading | Phase::Reloading => return Err(ErrorCode::CoordinatorLoadInProgress),
             Phase::Active => {}
             Phase::Closed => return Err(ErrorCode::NotCoordinator),
         }
@@ -427,11 +427,11 @@ async fn load_and_serve<M: Machine>(
     task.run().await;
 }
 
-/// Runs the task of a shard, and calls `reload` if it has ended because of a panic.
+/// Runs the task of a shard, and calls `reload` if it must be replaced.
 async fn supervise(task: BoxFuture<'static, ()>, lifecycle: Arc<Lifecycle>, reload: impl FnOnce()) {
     task.await;
 
-    if lifecycle.phase() == Phase::Panicked {
+    if lifecycle.phase() == Phase::Reloading {
         tokio::time::sleep(RELOAD_DELAY).await;
         reload();
     }

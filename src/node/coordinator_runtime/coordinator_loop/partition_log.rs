@@ -41,6 +41,11 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     fn start_offset(&self) -> i64;
     fn end_offset(&self) -> i64;
 
+    /// Returns whether a repair has restored records that a load may have skipped.
+    fn has_restored_records(&self) -> bool {
+        false
+    }
+
     /// Replaces the contents of `into` with log data, beginning with the batch that contains
     /// `offset`: at least one complete batch, and possibly a partial one at the end. Returns no
     /// data at the end of the log.
@@ -77,6 +82,8 @@ pub struct PartitionLog {
     partition: Arc<Partition>,
     clock: Arc<dyn Clock>,
     runtime: tokio::runtime::Handle,
+    /// [`Partition::filled_gaps`] before the load.
+    filled_gaps: u64,
 }
 
 impl PartitionLog {
@@ -86,6 +93,7 @@ impl PartitionLog {
         runtime: tokio::runtime::Handle,
     ) -> Self {
         Self {
+            filled_gaps: partition.filled_gaps(),
             partition,
             clock,
             runtime,
@@ -143,6 +151,10 @@ impl CoordinatorLog for PartitionLog {
 
     fn end_offset(&self) -> i64 {
         self.partition.log().log_end_offset()
+    }
+
+    fn has_restored_records(&self) -> bool {
+        self.partition.filled_gaps() != self.filled_gaps
     }
 
     fn read(

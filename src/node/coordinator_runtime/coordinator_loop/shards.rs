@@ -209,11 +209,11 @@ impl<M: Machine> Shards<M> {
         }
     }
 
-    /// Replaces a shard that has panicked with a new one, unless the leadership has changed
+    /// Replaces a shard that has panicked or is outdated, unless the leadership has changed
     /// meanwhile.
     pub fn reload(&self, index: i32, open: impl FnOnce(Arc<Partition>, i32) -> ShardHandle<M>) {
         if let Some(shard) = self.shards.write().get_mut(&index)
-            && shard.handle.has_panicked()
+            && shard.handle.needs_reload()
         {
             shard.handle = open(shard.partition.clone(), shard.leader_epoch);
         }

@@ -49,7 +49,7 @@ use ottla_tasks::{release_lifo_slot, run_blocking};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep_until};
-use tracing::error;
+use tracing::{error, warn};
 
 use super::batches::{self, FailedWrite, Unit};
 use super::pending_commands::PendingCommands;
@@ -136,7 +136,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     /// Serves the shard until it is closed or panics, and then fails all unanswered commands.
     pub(super) async fn run(mut self) {
         if AssertUnwindSafe(self.serve()).catch_unwind().await.is_err() {
-            self.lifecycle.set_panicked();
+            self.lifecycle.request_reload();
             error!(
                 partition = %self.options.name,
                 "coordinator panicked; reloading it from its log"
@@ -151,6 +151,10 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     }
 
     async fn serve(&mut self) {
+        if self.reload_if_outdated() {
+            return;
+        }
+
         let outcome = self.machine.loaded(self.now());
         self.apply_outcome(outcome);
         self.append_and_complete().await;
@@ -158,12 +162,27 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         let mut timer = pin!(sleep_until(self.next_deadline()));
         while self.lifecycle.phase() == Phase::Active {
             self.wait(timer.as_mut()).await;
-            self.round().await;
+            if !self.reload_if_outdated() {
+                self.round().await;
+            }
         }
 
         for (token, response) in self.machine.unloaded() {
             self.respond(token, response);
         }
+    }
+
+    /// Ends the shard if the machine may lack records of the log, and returns whether it has.
+    fn reload_if_outdated(&self) -> bool {
+        let is_outdated = self.log.has_restored_records();
+        if is_outdated {
+            self.lifecycle.request_reload();
+            warn!(
+                partition = %self.options.name,
+                "repair has filled an offset gap; reloading the coordinator from its log"
+            );
+        }
+        is_outdated
     }
 
     /// Sleeps until there may be work: a command, a commit, a deadline, or the end of the shard.

@@ -184,7 +184,7 @@ impl GroupCoordinator {
         self.shards.close();
     }
 
-    /// Replaces a shard that has panicked.
+    /// Replaces a shard that has panicked or is outdated.
     fn reload(self: &Arc<Self>, index: i32) {
         let metadata = self.metadata.lock();
         self.shards

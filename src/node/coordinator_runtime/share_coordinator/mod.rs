@@ -183,7 +183,7 @@ impl ShareCoordinator {
         self.shards.close();
     }
 
-    /// Replaces a shard that has panicked.
+    /// Replaces a shard that has panicked or is outdated.
     fn reload(self: &Arc<Self>, index: i32) {
         self.shards
             .reload(index, |partition, _| self.open(partition));

@@ -331,7 +331,7 @@ impl TransactionCoordinator {
         self.shards.close();
     }
 
-    /// Replaces a shard that has panicked.
+    /// Replaces a shard that has panicked or is outdated.
     fn reload(self: &Arc<Self>, index: i32) {
         self.shards.reload(index, |partition, leader_epoch| {
             let version = self.version.load(Ordering::Relaxed);

@@ -47,6 +47,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::log_dirs::dir_moves::may_fill_gap;
 use crate::remote::RemoteReader;
 use crate::replication::{Connect, Leader, OffsetQuery};
 use crate::scrub::VerifiedAborts;
@@ -161,6 +162,8 @@ pub(crate) struct RepairState {
     retry: Notify,
     last_round: Mutex<Outcome>,
     accepted: Mutex<Vec<AcceptedLoss>>,
+    /// See [`Partition::filled_gaps`].
+    filled_gaps: AtomicU64,
 
     /// The offsets whose aborted transactions have been compared with the markers in the log.
     pub verified_aborts: VerifiedAborts,
@@ -259,6 +262,12 @@ impl Partition {
             .filter(|damage| damage.state == DamageState::Lost)
             .map(|damage| damage.offsets.end.abs_diff(damage.offsets.start))
             .sum()
+    }
+
+    /// Returns the number of rounds that may have added records at offsets which readers had
+    /// skipped. State that was loaded from the log is outdated when this number changes.
+    pub fn filled_gaps(&self) -> u64 {
+        self.repair.filled_gaps.load(Ordering::Acquire)
     }
 
     /// Permits the repair to drop the records at `offsets` if no replica has them. A segment is
@@ -429,7 +438,12 @@ impl Partition {
         self.repair.has_source.store(has_source, Ordering::Release);
         self.report_completeness();
 
+        let has_gap = may_fill_gap(&log);
+        let truncations = log.truncations();
         round.run();
+        if has_gap && log.truncations() != truncations {
+            self.repair.filled_gaps.fetch_add(1, Ordering::AcqRel);
+        }
 
         let Round {
             mut outcome,

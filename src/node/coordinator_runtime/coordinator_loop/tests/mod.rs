@@ -32,6 +32,7 @@ struct Inner {
     is_lagging: bool,
     /// Another node has become leader.
     has_resigned: bool,
+    has_restored_records: bool,
     /// The error that every append returns.
     failure: Option<ErrorCode>,
     /// The error that only the next append returns.
@@ -114,6 +115,10 @@ impl CoordinatorLog for MemoryLog {
 
     fn end_offset(&self) -> i64 {
         self.0.lock().end_offset
+    }
+
+    fn has_restored_records(&self) -> bool {
+        self.0.lock().has_restored_records
     }
 
     /// Returns one batch and the beginning of the next.
@@ -401,6 +406,18 @@ async fn a_split_write_fails_with_its_first_batch() {
         Response::Failed(ErrorCode::CoordinatorNotAvailable)
     );
     assert_eq!(log.batch_sizes().len(), 40);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_serves_nothing_after_a_repair_has_restored_records() {
+    let log = MemoryLog::default();
+    let shard = loaded(&log).await;
+    assert!(is_committed(&shard.submit(commit("g", 1, "")).await));
+
+    log.set(|inner| inner.has_restored_records = true);
+    let response = shard.submit(fetch("g")).await;
+    assert_eq!(response, Response::Failed(ErrorCode::NotCoordinator));
+    assert!(shard.needs_reload());
 }
 
 #[tokio::test(start_paused = true)]
