@@ -94,6 +94,27 @@ def test_absent_follower(ctx, leader):
     expect_values(cluster, 3, ["kept", "committed", "latest"])
 
 
+def test_compacted_segment_is_removed_from_a_stopped_broker(ctx):
+    """The gap looks like compaction, but the replica fetches the records again."""
+    cluster = ProductionCluster(ctx, 3)
+    cluster.create("t", [1, 2], **COMPACTED)
+    # The cleaner merges segments only up to `segment.bytes`.
+    cluster.alter("t", segment_bytes=1 << 20)
+    values = [letter * 700_000 for letter in "abc"]
+    cluster.write("t", ("first", "replaced"))
+    for value in values:
+        cluster.write("t", (value[0], value))
+    cluster.write("t", ("first", "latest"))
+    compact(cluster, lambda batches: batches[0].first > 0, "the leader compacts the large records")
+
+    cluster[1].stop()
+    segment = [path for path in cluster[1].segments("t") if path.stat().st_size > 700_000][1]
+    for file in segment.parent.glob(f"{segment.stem}.*"):
+        file.unlink()
+    cluster[1].start()
+    eventually(lambda: set(values) <= set(cluster[1].stored("t")), "broker 1 has the records again")
+
+
 def test_slow_new_replica(ctx):
     """A key that is deleted while a new replica copies the log is deleted there too."""
     cluster = ProductionCluster(ctx, 3, settings={"replica.fetch.max.bytes": 1000})

@@ -36,6 +36,9 @@ pub const CLEANER: &str = "cleaner-offset-checkpoint";
 /// of an offset. If it still matches, startup skips the search for overlapping segments. Apache
 /// Kafka ignores this file.
 pub const SEGMENT_HASHES: &str = "segment-hash-checkpoint";
+/// For each compacted log, the number of its segments at the last clean shutdown, in place of an
+/// offset. One more entry has the broker epoch of that shutdown. Apache Kafka ignores this file.
+pub const SEGMENT_COUNTS: &str = "segment-count-checkpoint";
 
 const VERSION: &str = "0";
 

@@ -49,6 +49,7 @@ impl LogDirs {
         // A directory that was not loaded completely may still have logs that need recovery.
         if dir.is_loaded() {
             self.write_segment_hashes(dir);
+            self.write_segment_counts(dir, broker_epoch);
             clean_shutdown::write(dir.disk(), broker_epoch)?;
         }
         Ok(())

@@ -104,6 +104,7 @@ impl LogDirs {
         in_parallel(&partitions, options.threads_per_dir, |(partition, path)| {
             self.load_partition(dir, partition, path, stored.of(partition), options)
         })?;
+        self.check_segment_counts(dir);
 
         dir.set_checkpoint_entries(checkpoints::RECOVERY_POINT, stored.recovery_points);
         dir.set_checkpoint_entries(checkpoints::LOG_START, stored.log_starts);

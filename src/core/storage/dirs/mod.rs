@@ -43,6 +43,7 @@ mod last_run;
 mod load_all;
 mod lock;
 mod meta_properties;
+mod segment_counts;
 mod subsets;
 
 use std::collections::{BTreeMap, HashMap, HashSet};

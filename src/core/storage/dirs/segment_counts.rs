@@ -1,0 +1,102 @@
+//! Finds compacted logs from which segments were removed while the broker was stopped.
+//!
+//! Compaction leaves offset gaps too, so the remaining files do not show such a loss. As a leader,
+//! the replica would pass it on to each follower that reconciles its log (decision 26).
+
+use ottla_base::TopicPartition;
+
+use super::{LogDir, LogDirs};
+use crate::checkpoints::{self, Offsets};
+
+/// A log with fewer segments has none in the middle. Other evidence shows the loss of its ends.
+const SEGMENTS_MIN: usize = 3;
+
+impl LogDirs {
+    /// Writes the counts during a clean shutdown. A failure is only logged.
+    pub(super) fn write_segment_counts(&self, dir: &LogDir, broker_epoch: i64) {
+        let mut counts = Offsets::new();
+        for log in self.logs_in(dir) {
+            let count = log.segments().len();
+            if !log.is_uncompacted() && count >= SEGMENTS_MIN {
+                counts.insert(log.topic_partition().clone(), count as i64);
+            }
+        }
+
+        let path = dir.path().join(checkpoints::SEGMENT_COUNTS);
+        if counts.is_empty() && !path.exists() {
+            return;
+        }
+
+        counts.insert(broker_epoch_key(), broker_epoch);
+        if let Err(error) = checkpoints::write_offsets(dir.disk(), &path, &counts) {
+            tracing::warn!(%error, "failed to write the numbers of segments");
+        }
+    }
+
+    /// Requests a repair of the loaded logs that have fewer segments than at the shutdown. The
+    /// repair replaces such a log by that of an in-sync replica, and keeps it if there is none.
+    pub(super) fn check_segment_counts(&self, dir: &LogDir) {
+        let path = dir.path().join(checkpoints::SEGMENT_COUNTS);
+        let counts = checkpoints::read_offsets(&path).unwrap_or_default();
+
+        // A later process, which may be Apache Kafka, has merged segments without updating the file.
+        let is_current = dir.was_clean_shutdown()
+            && counts.get(&broker_epoch_key()) == Some(&dir.broker_epoch());
+        if !is_current {
+            return;
+        }
+
+        for log in self.logs_in(dir) {
+            let count = log.segments().len() as i64;
+            let expected = counts.get(log.topic_partition()).copied().unwrap_or(0);
+            let is_known_loss = !log.damaged_ranges().is_empty() || log.has_lost_its_end();
+            if count >= expected || is_known_loss {
+                continue;
+            }
+
+            tracing::warn!(
+                partition = %log.topic_partition(),
+                count,
+                expected,
+                "segments were removed from a compacted log; fetching it from another replica"
+            );
+            let start = log.local_start_offset();
+            log.request_rewrite(start..start + 1);
+        }
+    }
+}
+
+/// Returns the key of the entry with the broker epoch. No topic can have this name.
+fn broker_epoch_key() -> TopicPartition {
+    TopicPartition::new("broker:epoch", 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::clean_shutdown;
+    use super::super::tests::{Node, append, create};
+    use crate::names::FileKind;
+
+    #[test]
+    fn a_removed_segment_is_a_loss_unless_another_broker_process_has_run() {
+        for (last_epoch, is_loss) in [(7, true), (8, false)] {
+            let node = Node::new(1);
+            let dirs = node.start();
+            let log = create(&dirs, 0);
+            for _ in 0..3 {
+                append(&log, 1);
+                log.roll_now(0).unwrap();
+            }
+            log.restore_cleaned_offset(3);
+            dirs.close_cleanly(7).unwrap();
+
+            for kind in FileKind::ALL {
+                drop(std::fs::remove_file(log.path().join(kind.file_name(1))));
+            }
+            clean_shutdown::write(log.disk(), last_epoch).unwrap();
+
+            let requests = node.start().logs()[0].segments_to_repair();
+            assert_eq!(!requests.is_empty(), is_loss);
+        }
+    }
+}
