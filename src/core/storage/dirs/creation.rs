@@ -68,8 +68,14 @@ impl LogDirs {
         config: Arc<LogConfig>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
-        let preferred = self.preferred_dirs.lock().remove(partition);
+        // The metadata names the target of a move before the log is there.
+        if self.moving_at_start.lock().contains(partition)
+            && let Some(dir) = self.dirs.iter().find(|dir| dir.is_offline())
+        {
+            return Err(StorageError::Offline(dir.path().to_path_buf()));
+        }
 
+        let preferred = self.preferred_dirs.lock().remove(partition);
         loop {
             let dir = self.choose_dir(wanted, preferred)?;
             match self.create_log_in(&dir, partition, topic_id, config.clone(), now_ms) {

@@ -161,6 +161,7 @@ impl LogDirs {
     ) -> Result<Option<PathBuf>> {
         let name = partition.to_string();
         tracing::warn!(path = %path.display(), "found an interrupted move between log directories");
+        self.moving_at_start.lock().insert(partition.clone());
 
         let original_exists = self.dirs.iter().any(|dir| dir.path().join(&name).exists());
         if original_exists {
@@ -197,6 +198,25 @@ impl LogDirs {
 mod tests {
     use super::*;
     use crate::dirs::tests::{Node, TOPIC_ID};
+
+    #[test]
+    fn an_unfinished_move_creates_no_empty_log_while_the_old_directory_is_offline() {
+        let node = Node::new(2);
+        let dirs = node.start();
+        let [old_dir, new_dir] = [0, 1].map(|n| dirs.dirs()[n].id());
+        let partition = TopicPartition::new("t", 0);
+        let create = |dirs: &LogDirs, dir| {
+            dirs.create_log(&partition, TOPIC_ID, Some(dir), Arc::default(), 0)
+        };
+        let log = create(&dirs, old_dir).unwrap();
+        dirs.create_future(&log, new_dir, 0).unwrap();
+        drop((log, dirs));
+
+        std::fs::remove_dir_all(&node.paths[0]).unwrap();
+        std::fs::write(&node.paths[0], "not a directory").unwrap();
+        let created = create(&node.start(), new_dir);
+        assert!(matches!(created, Err(StorageError::Offline(_))));
+    }
 
     /// Simulates a crash after each step of a move.
     #[test]

@@ -12,7 +12,8 @@
 //!
 //! As in Apache Kafka, the controller assigns the replica to the new directory before the copy
 //! replaces the original (KIP-858). After a crash, a start without that directory would otherwise
-//! create an empty replica in the old one.
+//! create an empty replica in the old one. A start without the old directory finds the copy, and
+//! keeps the replica offline.
 //!
 //! The `changes` lock of the replica manager is held to start a move, to swap the logs and to
 //! delete the copy, so that no metadata delta deletes the partition at the same time.
