@@ -143,6 +143,13 @@ impl RemoteTier for Tier {
             offset = located.end_offset;
         }
 
+        if reader.replaces_local_records {
+            return Err(ReplicaError::Read(ReadError::Corrupt {
+                first_offset: options.offset,
+                next_offset: offset,
+            }));
+        }
+
         // The offset has reached the local log. The request reads again later if local retention
         // has just deleted it, or if it is in an offset gap that remote storage may fill.
         match log.read(&ReadOptions { offset, ..*options }) {

@@ -98,7 +98,8 @@ impl Round<'_> {
         let Some(offsets) = self.log.missing_segment() else {
             return false;
         };
-        let found = self.sources.find(offsets, NO_FLOOR, Local::Damaged);
+        // A remote copy does not count, because all replicas would then leave the ISR.
+        let found = self.sources.find(offsets, NO_FLOOR, Local::Absent);
         matches!(found, Found::Batches(copy) if !copy.batches.is_empty())
     }
 }

@@ -911,17 +911,20 @@ async fn fetch_remote(partition: &Arc<Partition>, offset: i64) -> Response {
         loop {
             match partition.read_remote(&options, reader) {
                 Err(ReplicaError::RemotePending) => downloaded.notified().await,
-                result => return result.ok()?.downloaded,
+                result => return result.map(|read| read.downloaded),
             }
         }
     };
 
     match tokio::time::timeout(FETCH_TIMEOUT, read).await {
-        Ok(Some(records)) => Response::Records {
+        Ok(Ok(Some(records))) => Response::Records {
             records,
             high_watermark: tiered_end,
         },
-        Ok(None) | Err(_) => Response::Unavailable,
+        Ok(Err(ReplicaError::Read(ReadError::Corrupt { next_offset, .. }))) => Response::Missing {
+            next_offset: Some(next_offset),
+        },
+        Ok(Ok(None) | Err(_)) | Err(_) => Response::Unavailable,
     }
 }
 
