@@ -18,7 +18,6 @@
 //! The `changes` lock of the replica manager is held to start a move, to swap the logs and to
 //! delete the copy, so that no metadata delta deletes the partition at the same time.
 
-use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -183,14 +182,9 @@ impl Partition {
 /// Returns whether a repair may still add records at an offset gap that readers skip.
 pub(crate) fn may_fill_gap(log: &Log) -> bool {
     // The order of these reads follows the steps of a repair, so that none is missed.
-    let is_requested = |(_, requested): &(_, Option<Range<i64>>)| {
-        requested
-            .as_ref()
-            .is_some_and(|offsets| !offsets.is_empty())
-    };
     !log.suspected_gaps().is_empty()
         || log.missing_segment().is_some()
-        || log.segments_to_repair().iter().any(is_requested)
+        || log.has_requested_offsets()
         || log.is_being_rewritten()
 }
 

@@ -40,7 +40,12 @@ impl Round<'_> {
     /// Stops at the last sign of compaction, which may have removed the tombstones or the abort
     /// markers for the records of earlier gaps.
     pub(super) fn confirm_gaps(&mut self) -> Result<(), Stop> {
+        // A confirmed gap counts as compaction until it is filled, and would explain earlier ones.
         let log = self.log;
+        if log.has_requested_offsets() {
+            return Ok(());
+        }
+
         let gaps = log.suspected_gaps();
         for gap in gaps.iter().rev() {
             // Check locally first, so that a stopped replica does not block the cleaner.
@@ -63,7 +68,6 @@ impl Round<'_> {
                 break;
             }
 
-            // A gap inside a segment counts as compaction until this round has filled it.
             let is_between_segments = log.confirm_gap(gap)?;
             log.clear_suspected_gaps(std::slice::from_ref(gap));
             if !is_between_segments {

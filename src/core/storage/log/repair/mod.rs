@@ -237,6 +237,12 @@ impl Log {
         to_repair
     }
 
+    /// Returns whether [`Log::request_rewrite`] has asked for batches of other replicas.
+    pub fn has_requested_offsets(&self) -> bool {
+        let mut requests = self.segments_to_repair().into_iter();
+        requests.any(|(_, requested)| requested.is_some_and(|offsets| !offsets.is_empty()))
+    }
+
     /// Returns whether a repair or a compaction is replacing segments.
     pub fn is_being_rewritten(&self) -> bool {
         self.cleaning.is_in_progress()
