@@ -16,8 +16,10 @@ impl LogDirs {
     pub(super) fn write_segment_counts(&self, dir: &LogDir, broker_epoch: i64) {
         let mut counts = Offsets::new();
         for log in self.logs_in(dir) {
-            let count = log.segments().len();
-            if !log.is_uncompacted() && count >= SEGMENTS_MIN {
+            // The next start must find a pending loss again.
+            let has_loss = log.lacks_compacted_segments();
+            let count = log.segments().len() + usize::from(has_loss);
+            if has_loss || (!log.is_uncompacted() && count >= SEGMENTS_MIN) {
                 counts.insert(log.topic_partition().clone(), count as i64);
             }
         }
@@ -33,8 +35,8 @@ impl LogDirs {
         }
     }
 
-    /// Requests a repair of the loaded logs that have fewer segments than at the shutdown. The
-    /// repair replaces such a log by that of an in-sync replica, and keeps it if there is none.
+    /// Marks the loaded logs that have fewer segments than at the shutdown. The repair replaces
+    /// such a log by that of an in-sync replica.
     pub(super) fn check_segment_counts(&self, dir: &LogDir) {
         let path = dir.path().join(checkpoints::SEGMENT_COUNTS);
         let counts = checkpoints::read_offsets(&path).unwrap_or_default();
@@ -49,8 +51,7 @@ impl LogDirs {
         for log in self.logs_in(dir) {
             let count = log.segments().len() as i64;
             let expected = counts.get(log.topic_partition()).copied().unwrap_or(0);
-            let is_known_loss = !log.damaged_ranges().is_empty() || log.has_lost_its_end();
-            if count >= expected || is_known_loss {
+            if count >= expected || log.has_lost_its_end() {
                 continue;
             }
 
@@ -60,8 +61,7 @@ impl LogDirs {
                 expected,
                 "segments were removed from a compacted log; fetching it from another replica"
             );
-            let start = log.local_start_offset();
-            log.request_rewrite(start..start + 1);
+            log.set_lacks_compacted_segments(true);
         }
     }
 }
@@ -95,8 +95,11 @@ mod tests {
             }
             clean_shutdown::write(log.disk(), last_epoch).unwrap();
 
-            let requests = node.start().logs()[0].segments_to_repair();
-            assert_eq!(!requests.is_empty(), is_loss);
+            for broker_epoch in [9, 10] {
+                let dirs = node.start();
+                assert_eq!(dirs.logs()[0].lacks_compacted_segments(), is_loss);
+                dirs.close_cleanly(broker_epoch).unwrap();
+            }
         }
     }
 }

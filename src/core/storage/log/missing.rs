@@ -231,6 +231,16 @@ impl Log {
         self.gaps.has_lost_end()
     }
 
+    /// Returns whether segments of this compacted log were removed while the broker was stopped.
+    /// Their offsets are unknown, so readers skip them until the repair has replaced the log.
+    pub fn lacks_compacted_segments(&self) -> bool {
+        self.gaps.lacks_segments()
+    }
+
+    pub fn set_lacks_compacted_segments(&self, lacks_segments: bool) {
+        self.gaps.set_lacks_segments(lacks_segments);
+    }
+
     /// Returns the damaged offsets at the start of the log, if only the leader epochs show that it
     /// had them. Their segments were removed with the indexes while the broker was stopped,
     /// possibly on purpose.

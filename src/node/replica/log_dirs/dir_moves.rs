@@ -185,6 +185,7 @@ pub(crate) fn may_fill_gap(log: &Log) -> bool {
     !log.suspected_gaps().is_empty()
         || log.missing_segment().is_some()
         || log.has_requested_offsets()
+        || log.lacks_compacted_segments()
         || log.is_being_rewritten()
 }
 

@@ -120,6 +120,7 @@ impl Round<'_> {
         let is_compacted_differently = true;
         let segments = rewrite.finish(is_compacted_differently)?;
         drop(paused_reads);
+        log.set_lacks_compacted_segments(false);
 
         tracing::info!(
             partition = %log.topic_partition(),

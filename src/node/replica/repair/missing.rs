@@ -79,6 +79,26 @@ impl Round<'_> {
         Ok(())
     }
 
+    /// Replaces a compacted log that has lost segments at unknown offsets. Keeps it if there are no
+    /// other replicas, or if the in-sync ones lack records too.
+    pub(super) fn restore_compacted_segments(&mut self) -> Result<(), Stop> {
+        let replicas = &self.sources.replicas;
+        if !replicas.is_empty() && !replicas.iter().any(|source| source.is_in_sync) {
+            self.outcome.is_postponed = true;
+            return Ok(());
+        }
+
+        let copied = self.copy_log();
+        if let Err(Stop::Lost) = copied {
+            tracing::error!(
+                partition = %self.log.topic_partition(),
+                "no replica can replace the removed segments of a compacted log"
+            );
+            self.log.set_lacks_compacted_segments(false);
+        }
+        copied
+    }
+
     /// Returns whether another replica has a record at one of `offsets`.
     fn has_any_record(&mut self, mut offsets: Range<i64>) -> Result<bool, Stop> {
         offsets.start = offsets.start.max(self.log.local_start_offset());

@@ -291,7 +291,7 @@ impl Partition {
     /// segments have changed.
     pub fn repair_if_damaged(&self) {
         let log = self.log();
-        if !log.damaged_ranges().is_empty() || !log.suspected_gaps().is_empty() {
+        if !log.damaged_ranges().is_empty() || has_unexamined_gaps(&log) {
             self.repair.retry.notify_one();
             self.cluster.damage_found.notify_one();
         }
@@ -318,7 +318,7 @@ impl Partition {
 
     fn needs_repair(&self) -> bool {
         let log = self.log();
-        let has_work = !log.suspected_gaps().is_empty() || !log.segments_to_repair().is_empty();
+        let has_work = has_unexamined_gaps(&log) || !log.segments_to_repair().is_empty();
         has_work && !log.is_closed() && !log.is_offline()
     }
 
@@ -569,6 +569,11 @@ impl Partition {
             });
         }
     }
+}
+
+/// Returns whether other replicas may have records at offset gaps that are not known damage.
+fn has_unexamined_gaps(log: &Log) -> bool {
+    !log.suspected_gaps().is_empty() || log.lacks_compacted_segments()
 }
 
 impl ReplicaManager {

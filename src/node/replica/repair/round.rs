@@ -170,6 +170,8 @@ impl Round<'_> {
                 Err(Stop::Lost) => round.mix_where_accepted(&unmatched),
                 copied => copied,
             });
+        } else if self.log.lacks_compacted_segments() {
+            self.attempt(Self::restore_compacted_segments);
         }
     }
 

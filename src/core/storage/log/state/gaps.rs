@@ -9,7 +9,7 @@
 //!   It becomes suspected only after that comparison.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -20,6 +20,8 @@ pub(crate) struct Gaps {
     uncompared: Mutex<Vec<Range<i64>>>,
     /// Offset below which the gaps have been suspected before a copy to remote storage.
     reported_end: AtomicI64,
+    /// Whether segments were removed at unknown offsets of a compacted log.
+    lacks_segments: AtomicBool,
     /// Whether the log ended before its checkpointed recovery point at startup.
     has_lost_end: bool,
 }
@@ -30,6 +32,7 @@ impl Gaps {
             suspected: Mutex::default(),
             uncompared: Mutex::default(),
             reported_end: AtomicI64::new(0),
+            lacks_segments: AtomicBool::new(false),
             has_lost_end,
         }
     }
@@ -37,6 +40,14 @@ impl Gaps {
     /// Returns whether the log ended before its checkpointed recovery point at startup.
     pub fn has_lost_end(&self) -> bool {
         self.has_lost_end
+    }
+
+    pub fn lacks_segments(&self) -> bool {
+        self.lacks_segments.load(Ordering::Acquire)
+    }
+
+    pub fn set_lacks_segments(&self, lacks_segments: bool) {
+        self.lacks_segments.store(lacks_segments, Ordering::Release);
     }
 
     pub fn suspected(&self) -> Vec<Range<i64>> {
