@@ -121,6 +121,7 @@ impl Round<'_> {
         let segments = rewrite.finish(is_compacted_differently)?;
         drop(paused_reads);
         log.set_lacks_compacted_segments(false);
+        self.filled_gaps.record_rewrite();
 
         tracing::info!(
             partition = %log.topic_partition(),

@@ -4,9 +4,34 @@
 //! Only the records of another replica prove a loss, which the round then repairs by its two rules.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use super::round::{Round, Stop};
 use super::sources::{Found, Local, NO_FLOOR};
+
+/// Counts the rewrites that may have added records at offsets which readers had skipped.
+#[derive(Default)]
+pub(super) struct FilledGaps {
+    count: AtomicU64,
+    /// Whether the log is known to lack such records.
+    is_pending: AtomicBool,
+}
+
+impl FilledGaps {
+    pub fn count(&self) -> u64 {
+        self.count.load(Ordering::Acquire)
+    }
+
+    pub fn set_pending(&self, is_pending: bool) {
+        self.is_pending.store(is_pending, Ordering::Release);
+    }
+
+    pub fn record_rewrite(&self) {
+        if self.is_pending.load(Ordering::Acquire) {
+            self.count.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+}
 
 impl Round<'_> {
     /// Advances the log start offset to the first of the [missing first
@@ -68,6 +93,7 @@ impl Round<'_> {
                 break;
             }
 
+            self.filled_gaps.set_pending(true);
             let is_between_segments = log.confirm_gap(gap)?;
             log.clear_suspected_gaps(std::slice::from_ref(gap));
             if !is_between_segments {

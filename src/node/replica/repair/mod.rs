@@ -53,6 +53,7 @@ use crate::replication::{Connect, Leader, OffsetQuery};
 use crate::scrub::VerifiedAborts;
 use crate::{NO_EPOCH, Partition, ReplicaError, ReplicaManager};
 use log_copy::CatchUpReads;
+use missing::FilledGaps;
 use round::{AcceptedLoss, Outcome, Round, overlaps};
 pub(crate) use sources::Response;
 use sources::{REMOTE_STORAGE, Source, Sources, offsets_of};
@@ -162,8 +163,7 @@ pub(crate) struct RepairState {
     retry: Notify,
     last_round: Mutex<Outcome>,
     accepted: Mutex<Vec<AcceptedLoss>>,
-    /// See [`Partition::filled_gaps`].
-    filled_gaps: AtomicU64,
+    filled_gaps: FilledGaps,
 
     /// The offsets whose aborted transactions have been compared with the markers in the log.
     pub verified_aborts: VerifiedAborts,
@@ -176,6 +176,10 @@ impl RepairState {
         let damaged_ranges = log.damaged_ranges();
         if damaged_ranges.is_empty() && log.suspected_gaps().is_empty() {
             *self.searched.lock() = Default::default();
+        }
+
+        if !may_fill_gap(log) {
+            self.filled_gaps.set_pending(false);
         }
 
         // The source of a restored segment says nothing about a segment that is missing later.
@@ -264,10 +268,10 @@ impl Partition {
             .sum()
     }
 
-    /// Returns the number of rounds that may have added records at offsets which readers had
+    /// Returns the number of rewrites that may have added records at offsets which readers had
     /// skipped. State that was loaded from the log is outdated when this number changes.
     pub fn filled_gaps(&self) -> u64 {
-        self.repair.filled_gaps.load(Ordering::Acquire)
+        self.repair.filled_gaps.count()
     }
 
     /// Permits the repair to drop the records at `offsets` if no replica has them. A segment is
@@ -428,6 +432,7 @@ impl Partition {
             },
             accepted,
             catch_up_reads: &self.repair.catch_up_reads,
+            filled_gaps: &self.repair.filled_gaps,
             counts: &self.cluster.repair_counts,
             now_ms: self.cluster.wall_ms(),
             outcome: Outcome::default(),
@@ -438,12 +443,7 @@ impl Partition {
         self.repair.has_source.store(has_source, Ordering::Release);
         self.report_completeness();
 
-        let has_gap = may_fill_gap(&log);
-        let truncations = log.truncations();
         round.run();
-        if has_gap && log.truncations() != truncations {
-            self.repair.filled_gaps.fetch_add(1, Ordering::AcqRel);
-        }
 
         let Round {
             mut outcome,

@@ -26,6 +26,7 @@ use ottla_storage::{Blocking, Log, StorageError};
 
 use super::RepairCounts;
 use super::log_copy::CatchUpReads;
+use super::missing::FilledGaps;
 use super::sources::{Batches, Found, Local, NO_FLOOR, Sources, offsets_of};
 
 /// Offsets that a round has left damaged, by reason.
@@ -70,6 +71,7 @@ pub(super) struct Round<'a> {
     pub sources: Sources<'a>,
     pub accepted: Vec<AcceptedLoss>,
     pub catch_up_reads: &'a CatchUpReads,
+    pub filled_gaps: &'a FilledGaps,
     pub counts: &'a RepairCounts,
     pub now_ms: i64,
     pub outcome: Outcome,
@@ -145,6 +147,9 @@ impl Round<'_> {
         let accepted = self.accepted.iter().map(|loss| loss.offsets.start);
         drop(self.log.rescan_all(accepted));
 
+        if self.log.lacks_compacted_segments() {
+            self.filled_gaps.set_pending(true);
+        }
         self.attempt(Self::confirm_gaps);
         let is_start_confirmed = self.attempt(Self::confirm_start).is_some();
         let unconfirmed = self.log.missing_start().filter(|_| !is_start_confirmed);
@@ -355,6 +360,7 @@ impl Round<'_> {
         }
         self.append_intact(&mut rewrite, offset..offsets.end, &refetched)?;
         let segments = rewrite.finish(plan.is_compacted_differently)?;
+        self.filled_gaps.record_rewrite();
 
         let partition = self.log.topic_partition();
         if plan.damaged.is_empty() {
