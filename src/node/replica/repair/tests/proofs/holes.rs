@@ -277,3 +277,43 @@ fn a_dropped_hole_has_no_later_epoch_than_the_batches_after_it() {
         assert_eq!(pair.log(0).epoch_of(last_in_epoch), Some(0));
     }
 }
+
+#[test]
+fn a_gap_stays_suspected_while_the_repair_of_a_later_one_waits() {
+    let pair = Pair::new("delete");
+    pair.append(0, (0..20).filter(|offset| ![2, 13].contains(offset)));
+    pair.append(1, 0..20);
+    for gap in [13..14, 2..3] {
+        pair.log(0).suspect_offset_gap(gap);
+    }
+
+    // The source confirms the later gap, and then stops responding.
+    let mut is_first = true;
+    pair.repair_with(|response| match std::mem::take(&mut is_first) {
+        true => response,
+        false => Response::Unavailable,
+    });
+    assert_eq!(pair.nodes[0].partition(0).filled_gaps(), 0);
+
+    pair.repair();
+    pair.repair();
+    assert_eq!(pair.offsets(), Vec::from_iter(0..20));
+    assert_eq!(pair.nodes[0].partition(0).filled_gaps(), 2);
+}
+
+#[test]
+fn removed_segments_of_a_compacted_log_wait_for_an_in_sync_replica() {
+    let pair = Pair::new("compact");
+    pair.append(0, (0..5).chain(10..15));
+    pair.append(1, 0..15);
+    pair.log(0).set_lacks_compacted_segments(true);
+
+    let replica = pair.nodes[0].partition(0);
+    let only_member = image::Partition::from(&partition(&[0, 1], &[0]));
+    replica.repair_round(&only_member, &mut |_, _| Response::Unavailable);
+    assert!(replica.needs_repair());
+
+    pair.repair();
+    assert_eq!(pair.offsets(), Vec::from_iter(0..15));
+    assert_eq!((replica.needs_repair(), replica.filled_gaps()), (false, 1));
+}
