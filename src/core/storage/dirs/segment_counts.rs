@@ -73,8 +73,11 @@ fn broker_epoch_key() -> TopicPartition {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::super::clean_shutdown;
     use super::super::tests::{Node, append, create};
+    use crate::LogConfig;
     use crate::names::FileKind;
 
     #[test]
@@ -87,7 +90,10 @@ mod tests {
                 append(&log, 1);
                 log.roll_now(0).unwrap();
             }
-            log.restore_cleaned_offset(3);
+            log.set_config(Arc::new(LogConfig {
+                cleanup_compact: true,
+                ..LogConfig::default()
+            }));
             dirs.close_cleanly(7).unwrap();
 
             for kind in FileKind::ALL {

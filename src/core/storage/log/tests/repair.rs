@@ -10,8 +10,8 @@ use super::damage::{mutate, written};
 use super::integrity::{batch_bytes, damaged_offsets, restart_with_damage};
 use super::transactions::{data, end};
 use super::*;
-use crate::batch::BatchHeader;
 use crate::batch::control::EndTxn;
+use crate::batch::{AnyBatch, BatchHeader};
 use crate::cleaner::CleanError;
 use crate::disk::DiskOp;
 use crate::error::StorageError;
@@ -535,7 +535,7 @@ fn local_retention_keeps_a_damaged_segment_until_the_producer_state_has_its_batc
     data(&bench, 7, 0, 0, &["damaged"], true).unwrap();
     data(&bench, 7, 0, 1, &["remote"], true).unwrap();
     bench.log.roll_now(0).unwrap();
-    let remote_copy = fs::read(bench.log.path().join(FileKind::Log.file_name(1))).unwrap();
+    let remote_copy = std::fs::read(bench.log.path().join(FileKind::Log.file_name(1))).unwrap();
 
     // Recovery writes the snapshot at offset 3 again, without the damaged batch.
     restart_with_damage(&mut bench, 1, "log", |log| log[70] ^= 1);
