@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use ottla_base::ids::random_id;
+use ottla_client::configs::ConfigResource;
 use ottla_client::{Client, ClientSettings};
 use ottla_config::ClientConfig;
 use ottla_kraft::format::InitialVoter;
@@ -48,6 +49,8 @@ pub struct Cluster {
     pub is_disturbed: Cell<bool>,
     /// Whether a request that clears or disables the ELR has failed, and may still take effect.
     pub may_lose_elr: Cell<bool>,
+    /// The resources for which an abandoned request may still raise `min.insync.replicas`.
+    pub late_min_isr_changes: RefCell<Vec<ConfigResource>>,
     /// Whether the clients start new writes.
     pub has_load: Cell<bool>,
 
@@ -66,6 +69,7 @@ impl Cluster {
             has_loss: Cell::new(false),
             is_disturbed: Cell::new(false),
             may_lose_elr: Cell::new(false),
+            late_min_isr_changes: RefCell::default(),
             has_load: Cell::new(true),
             next_broker_id: Cell::new(1),
             next_controller_id: Cell::new(FIRST_CONTROLLER_ID),

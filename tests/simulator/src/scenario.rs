@@ -27,7 +27,7 @@ use tracing::info;
 
 use crate::actions::{
     ABSENCES, Action, DIRECTED_LOSSES, ENDINGS, FAILOVERS, FAULTS, LOSSES, OPENINGS, OPERATIONS,
-    PROCEDURES, background_rules, choose, run_one,
+    PROCEDURES, background_rules, choose, run_one, undo_late_changes,
 };
 use crate::checks::limits::MayTake;
 use crate::checks::{durability, leaks, must, recovery, replicas};
@@ -124,7 +124,7 @@ async fn simulate(plan: Plan) -> Result<()> {
         run_loss(cluster, any(DIRECTED_LOSSES)?.run(cluster), Vec::new()).await?;
     }
     if has_ending {
-        recovery::await_recovery(cluster).await;
+        await_planned_state(cluster).await;
         any(ENDINGS)?.run(cluster).await;
     }
 
@@ -193,11 +193,17 @@ async fn round(cluster: &'static Cluster) -> Result<()> {
         }
         Failovers => run_failovers(cluster).await?,
         Procedure => {
-            recovery::await_recovery(cluster).await;
+            await_planned_state(cluster).await;
             run_one(cluster, PROCEDURES).await;
         }
     }
     Ok(())
+}
+
+/// Waits until the cluster is healthy, and has the settings of its plan.
+async fn await_planned_state(cluster: &'static Cluster) {
+    undo_late_changes(cluster).await;
+    recovery::await_recovery(cluster).await;
 }
 
 /// Runs one failover after the other, concurrently with a few other actions.
@@ -224,7 +230,7 @@ async fn run_loss(
     loss: impl Future,
     mut actions: Vec<&Action>,
 ) -> Result<()> {
-    recovery::await_recovery(cluster).await;
+    await_planned_state(cluster).await;
 
     // Other faults can shrink the ISR to the replica that then loses its data. Acknowledged records
     // survive this only if a second replica had to store them (`min_isr`), and if the controller

@@ -26,6 +26,7 @@ use futures::future::LocalBoxFuture;
 use tracing::info;
 
 pub use self::messages::background_rules;
+pub use self::operations::undo_late_changes;
 use crate::cluster::Cluster;
 use crate::{kernel, report};
 

@@ -10,6 +10,7 @@
 //! if it never succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use kafka_protocol::messages::AlterConfigsRequest;
@@ -23,12 +24,16 @@ use ottla_client_operations::balancer::{Goal, Observation, Request};
 use ottla_client_operations::repairs;
 use tracing::info;
 
+use super::procedures::settle;
 use crate::checks::{RETRY_INTERVAL, must};
 use crate::cluster::{Cluster, any, any_result, connect, one_in, some, wait_up_to};
 use crate::guarantees::tolerances::LOSS_NEEDS_ELR;
 use crate::load::{Stream, new_topic};
 use crate::node::{CLIENT_PORT, path};
+use crate::report::now;
 
+/// A request that takes longer may have been abandoned and repeated.
+const FIRST_ATTEMPT_MAX: Duration = Duration::from_secs(1);
 const STREAMS_MAX: usize = 4;
 const ALTER_CONFIGS_VERSION: i16 = 2;
 const THROTTLE_BYTES_PER_S: i64 = 2000;
@@ -269,13 +274,32 @@ async fn set_min_isr_on_one_broker(cluster: &Cluster) -> Result<()> {
 /// Raises `min.insync.replicas` to the replication factor for a while.
 async fn raise_min_isr(cluster: &Cluster, resource: ConfigResource) -> Result<()> {
     // A request that has failed may still have taken effect, so the value is always restored.
+    let started_at = now();
     let raised = set_min_isr(&resource, cluster.plan.replication_factor).await;
+    if raised.is_err() || now() - started_at > FIRST_ATTEMPT_MAX {
+        let mut late_changes = cluster.late_min_isr_changes.borrow_mut();
+        late_changes.push(resource.clone());
+    }
+
     wait_up_to(30).await;
+    restore_min_isr(cluster, &resource).await;
+    raised
+}
+
+async fn restore_min_isr(cluster: &Cluster, resource: &ConfigResource) {
     must("restore min.insync.replicas", async || {
-        set_min_isr(&resource, cluster.plan.min_isr).await
+        set_min_isr(resource, cluster.plan.min_isr).await
     })
     .await;
-    raised
+}
+
+/// Restores `min.insync.replicas` again once no abandoned request can raise it. TCP delivers such a
+/// request up to minutes after its sender has closed the connection. No fault may be in effect.
+pub async fn undo_late_changes(cluster: &Cluster) {
+    for resource in cluster.late_min_isr_changes.take() {
+        settle().await;
+        restore_min_isr(cluster, &resource).await;
+    }
 }
 
 /// Replaces all dynamic settings of a broker or of the cluster, as tools with the old AlterConfigs

@@ -74,7 +74,7 @@ fn is_dispensable(cluster: &Cluster, node: &Node) -> bool {
 
 /// Waits until the packets of earlier faults have arrived, and the requests on the connections that
 /// they have broken have timed out. The next fault is then the only one.
-async fn settle() {
+pub async fn settle() {
     let settled_at = kernel::with(|kernel| kernel.network.settled_at) + limits::REQUEST_TIMEOUT;
     sleep(settled_at.saturating_sub(now()) + Duration::from_secs(4)).await;
 }
