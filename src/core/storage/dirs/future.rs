@@ -212,9 +212,12 @@ mod tests {
         dirs.create_future(&log, new_dir, 0).unwrap();
         drop((log, dirs));
 
-        std::fs::remove_dir_all(&node.paths[0]).unwrap();
-        std::fs::write(&node.paths[0], "not a directory").unwrap();
-        let created = create(&node.start(), new_dir);
+        std::fs::remove_dir_all(node.paths[0].join("t-0")).unwrap();
+        let dirs = node.start();
+        let cause = StorageError::Directory("on purpose".to_owned());
+        dirs.dirs()[0].disk().go_offline(&cause);
+
+        let created = create(&dirs, new_dir);
         assert!(matches!(created, Err(StorageError::Offline(_))));
     }
 
