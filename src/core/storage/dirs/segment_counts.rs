@@ -41,7 +41,7 @@ impl LogDirs {
         let path = dir.path().join(checkpoints::SEGMENT_COUNTS);
         let counts = checkpoints::read_offsets(&path).unwrap_or_default();
 
-        // A later process, which may be Apache Kafka, has merged segments without updating the file.
+        // A later process, such as Apache Kafka, may have merged segments.
         let is_current = dir.was_clean_shutdown()
             && counts.get(&broker_epoch_key()) == Some(&dir.broker_epoch());
         if !is_current {

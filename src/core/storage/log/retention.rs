@@ -161,7 +161,7 @@ impl Log {
     fn count_without_pending_copy(&self) -> usize {
         let segments = self.segments.load();
         let log_start = self.log_start_offset();
-        let mut end = self.tiered_end();
+        let mut end = self.tiered_end().max(log_start);
 
         // Only the repair of a damaged segment adds its batches to a producer state that lacks
         // them. Without it, an abort could be indexed with too late a start.
@@ -172,7 +172,7 @@ impl Log {
             end = end.min(range.segment_base);
         }
 
-        index_of(&segments, end.max(log_start))
+        index_of(&segments, end)
     }
 
     /// Compares the maximum timestamps of the segments that appear to be expired with their

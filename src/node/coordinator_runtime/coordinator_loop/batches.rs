@@ -185,8 +185,8 @@ pub(super) fn next_batch<M: Machine>(
     units.drain(..count).collect()
 }
 
-/// Adds the rest of a split outcome to the units of a `failed` batch. Otherwise, the last unit would
-/// report success for records that are not in the log.
+/// Adds the rest of a split outcome to the units of a `failed` batch. Otherwise, the last unit
+/// would report success for records that are not in the log.
 pub(super) fn take_continuation<M: Machine>(failed: &mut Vec<Unit<M>>, units: &mut Vec<Unit<M>>) {
     if failed.last().is_some_and(|last| last.is_continued)
         && let Some(last) = units.iter().position(|unit| !unit.is_continued)

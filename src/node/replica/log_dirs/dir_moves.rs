@@ -278,7 +278,7 @@ impl Move {
             let local_start = current.local_start_offset();
             let error = match self.copy_and_replace(&current, truncations) {
                 Ok(Step::Again) if current.truncations() != truncations => continue,
-                // The move waits for the controller, or for an append or a repair that closes a gap.
+                // Wait for the controller, or for an append or a repair that closes a gap.
                 Ok(Step::Again) => {
                     std::thread::sleep(PAUSE_MAX);
                     continue;
@@ -376,7 +376,7 @@ impl Move {
             self.manager.cluster.writability_changed.notify_one();
         }
 
-        // LOST is as good as the target: with an offline directory, no start creates such a replica.
+        // LOST is as good as the target: no start with an offline directory creates the replica.
         let has_directories = self
             .manager
             .image()

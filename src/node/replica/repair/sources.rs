@@ -173,7 +173,7 @@ impl Sources<'_> {
                 Found::Batches(copy) if !copy.batches.is_empty() => return Found::Batches(copy),
                 // The gap may be an earlier loss, so another replica may still have the records.
                 Found::Batches(Batches { next_offset, .. }) | Found::Missing { next_offset } => {
-                    fallbacks.missing_end = fallbacks.missing_end.min(next_offset);
+                    fallbacks.missing_end = next_offset.min(fallbacks.missing_end);
                 }
                 Found::Unavailable => fallbacks.must_wait = true,
             }
