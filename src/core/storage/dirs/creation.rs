@@ -69,7 +69,7 @@ impl LogDirs {
         now_ms: i64,
     ) -> Result<Arc<Log>> {
         // The metadata names the target of a move before the log is there.
-        if self.moving_at_start.lock().contains(partition)
+        if self.has_unfinished_copy(partition)
             && let Some(dir) = self.dirs.iter().find(|dir| dir.is_offline())
         {
             return Err(StorageError::Offline(dir.path().to_path_buf()));

@@ -30,6 +30,15 @@ use crate::partition_dir::PartitionDir;
 /// Name of the file that marks a copy as complete. Apache Kafka ignores unknown files.
 const COMPLETE_MARKER: &str = "move-complete";
 
+/// The copy of a move that the previous process has not finished.
+pub(super) struct UnfinishedCopy {
+    partition: TopicPartition,
+    dir_id: Uuid,
+    path: PathBuf,
+    /// Whether a log directory had the partition under its plain name.
+    has_original: bool,
+}
+
 impl LogDirs {
     pub fn future_logs(&self) -> Vec<Arc<Log>> {
         self.futures.read().values().cloned().collect()
@@ -149,31 +158,26 @@ impl LogDirs {
         future.disk().remove(&new_path.join(COMPLETE_MARKER))
     }
 
-    /// Handles a copy found at startup. If the original log still exists, the copy is deleted and
-    /// the move is recorded as interrupted. Otherwise, a complete copy takes the place of the log,
-    /// and its new path is returned. An incomplete one is left as it is.
+    /// Handles a copy found at startup. If it is complete and the original log is gone, it takes
+    /// the place of the log, and its new path is returned. Any other copy is left to
+    /// [`Self::discard_unfinished_copies`].
     pub(super) fn finish_move(
         &self,
         dir: &LogDir,
         partition: &TopicPartition,
         path: PathBuf,
-        now_ms: i64,
     ) -> Result<Option<PathBuf>> {
         let name = partition.to_string();
         tracing::warn!(path = %path.display(), "found an interrupted move between log directories");
-        self.moving_at_start.lock().insert(partition.clone());
 
-        let original_exists = self.dirs.iter().any(|dir| dir.path().join(&name).exists());
-        if original_exists {
-            self.deferred_io
-                .unlink_later(dir.disk(), vec![path], now_ms, 0);
-            self.interrupted_moves
-                .lock()
-                .push((partition.clone(), dir.id()));
-            return Ok(None);
-        }
-
-        if !path.join(COMPLETE_MARKER).exists() {
+        let has_original = self.dirs.iter().any(|dir| dir.path().join(&name).exists());
+        if has_original || !path.join(COMPLETE_MARKER).exists() {
+            self.unfinished_copies.lock().push(UnfinishedCopy {
+                partition: partition.clone(),
+                dir_id: dir.id(),
+                path,
+                has_original,
+            });
             return Ok(None);
         }
 
@@ -182,6 +186,39 @@ impl LogDirs {
         dir.disk().sync_dir(dir.path())?;
         dir.disk().remove(&new_path.join(COMPLETE_MARKER))?;
         Ok(Some(new_path))
+    }
+
+    /// Deletes the unfinished copies that have an original, and records their moves as interrupted.
+    /// Called after all logs are loaded.
+    ///
+    /// A copy stays if its original may be in an offline directory. The metadata may already name
+    /// the target, so only the copy shows later starts that they must not create the replica there.
+    pub(super) fn discard_unfinished_copies(&self, now_ms: i64) {
+        let has_offline_dir = self.dirs.iter().any(|dir| dir.is_offline());
+        let is_original_available = |copy: &mut UnfinishedCopy| {
+            !has_offline_dir
+                || self
+                    .get(&copy.partition)
+                    .is_some_and(|log| !log.is_offline())
+        };
+
+        let mut copies = self.unfinished_copies.lock();
+        for copy in copies.extract_if(.., is_original_available) {
+            if copy.has_original
+                && let Some(dir) = self.dir(copy.dir_id)
+            {
+                self.deferred_io
+                    .unlink_later(dir.disk(), vec![copy.path], now_ms, 0);
+                self.interrupted_moves
+                    .lock()
+                    .push((copy.partition, copy.dir_id));
+            }
+        }
+    }
+
+    pub(super) fn has_unfinished_copy(&self, partition: &TopicPartition) -> bool {
+        let copies = self.unfinished_copies.lock();
+        copies.iter().any(|copy| copy.partition == *partition)
     }
 
     /// Renames the directory of a replaced log to `-delete` and schedules its deletion.
@@ -196,12 +233,27 @@ impl LogDirs {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
     use super::*;
     use crate::dirs::tests::{Node, TOPIC_ID};
+    use crate::tests::faults;
 
     #[test]
     fn an_unfinished_move_creates_no_empty_log_while_the_old_directory_is_offline() {
-        let node = Node::new(2);
+        let is_broken = Arc::new(AtomicBool::new(false));
+        let fails = Arc::clone(&is_broken);
+        let node = Node::with_faults(
+            2,
+            faults(move |_, path| {
+                let is_in_old_dir = path.to_string_lossy().contains("/dir0");
+                if is_in_old_dir && fails.load(Ordering::SeqCst) {
+                    return Err(nix::errno::Errno::EIO.into());
+                }
+                Ok(())
+            }),
+        );
+
         let dirs = node.start();
         let [old_dir, new_dir] = [0, 1].map(|n| dirs.dirs()[n].id());
         let partition = TopicPartition::new("t", 0);
@@ -212,13 +264,13 @@ mod tests {
         dirs.create_future(&log, new_dir, 0).unwrap();
         drop((log, dirs));
 
-        std::fs::remove_dir_all(node.paths[0].join("t-0")).unwrap();
-        let dirs = node.start();
-        let cause = StorageError::Directory("on purpose".to_owned());
-        dirs.dirs()[0].disk().go_offline(&cause);
-
-        let created = create(&dirs, new_dir);
-        assert!(matches!(created, Err(StorageError::Offline(_))));
+        is_broken.store(true, Ordering::SeqCst);
+        for _ in 0..2 {
+            let dirs = node.start();
+            let created = create(&dirs, new_dir);
+            assert!(matches!(created, Err(StorageError::Offline(_))));
+            dirs.deferred_io().run_unlinks(dirs.dirs()[1].disk(), 0);
+        }
     }
 
     /// Simulates a crash after each step of a move.

@@ -74,6 +74,7 @@ impl LogDirs {
             loaded => loaded,
         };
         in_parallel(&self.dirs, self.dirs.len(), load)?;
+        self.discard_unfinished_copies(options.now_ms);
 
         match failure.into_inner() {
             Some(error) if self.dirs.iter().all(|dir| dir.is_offline()) => Err(error),
@@ -139,7 +140,7 @@ impl LogDirs {
                     tracing::warn!(path = %path.display(), "ignored stray partition");
                 }
                 PartitionDirName::Future(partition) => {
-                    if let Some(path) = self.finish_move(dir, &partition, path, options.now_ms)? {
+                    if let Some(path) = self.finish_move(dir, &partition, path)? {
                         current.insert(partition, path);
                     }
                 }

@@ -89,8 +89,8 @@ pub struct LogDirs {
     futures: RwLock<HashMap<TopicPartition, Arc<Log>>>,
     /// Moves between log directories that were in progress when the last process ended.
     interrupted_moves: Mutex<Vec<(TopicPartition, Uuid)>>,
-    /// The partitions of these moves, even if the original log was not found.
-    moving_at_start: Mutex<HashSet<TopicPartition>>,
+    /// The copies of these moves. After startup, only those whose original may be offline.
+    unfinished_copies: Mutex<Vec<future::UnfinishedCopy>>,
     /// Directories that an operator has selected for logs that do not exist yet.
     preferred_dirs: Mutex<HashMap<TopicPartition, Uuid>>,
 
@@ -153,7 +153,7 @@ impl LogDirs {
             damaged: Subset::default(),
             futures: RwLock::default(),
             interrupted_moves: Mutex::default(),
-            moving_at_start: Mutex::default(),
+            unfinished_copies: Mutex::default(),
             preferred_dirs: Mutex::default(),
             deferred_io: Arc::default(),
         })
