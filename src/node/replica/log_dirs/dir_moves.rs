@@ -185,7 +185,6 @@ pub(crate) fn may_fill_gap(log: &Log) -> bool {
     !log.suspected_gaps().is_empty()
         || log.missing_segment().is_some()
         || log.has_requested_offsets()
-        || log.lacks_compacted_segments()
         || log.is_being_rewritten()
 }
 
@@ -429,6 +428,9 @@ impl Move {
         if let Some(epoch) = current.latest_epoch() {
             self.future.assign_epoch(epoch, end);
         }
+        // The move must not wait for that repair, which may need the space of the new directory.
+        self.future
+            .set_lacks_compacted_segments(current.lacks_compacted_segments());
         self.future.raise_high_watermark(current.high_watermark());
         self.future
             .delete_records_before(current.log_start_offset())?;

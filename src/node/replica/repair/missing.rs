@@ -106,23 +106,33 @@ impl Round<'_> {
     }
 
     /// Replaces a compacted log that has lost segments at unknown offsets. Keeps it if there are no
-    /// other replicas, or if the in-sync ones lack records too.
+    /// other replicas, or if all in-sync ones lack records too.
     pub(super) fn restore_compacted_segments(&mut self) -> Result<(), Stop> {
-        let replicas = &self.sources.replicas;
-        if !replicas.is_empty() && !replicas.iter().any(|source| source.is_in_sync) {
-            self.outcome.is_postponed = true;
+        let log = self.log;
+        if log.local_start_offset() >= log.log_end_offset() {
+            log.set_lacks_compacted_segments(false);
             return Ok(());
         }
 
-        let copied = self.copy_log();
-        if let Err(Stop::Lost) = copied {
+        match self.copy_log() {
+            Err(Stop::Lost) => {}
+            copied => return copied,
+        }
+
+        // A replica outside the ISR has tried only the leader.
+        let replicas = &self.sources.replicas;
+        let has_tried_isr = self.sources.consistent_end.is_some()
+            && replicas.iter().any(|source| source.is_in_sync);
+        if has_tried_isr || replicas.is_empty() {
             tracing::error!(
-                partition = %self.log.topic_partition(),
+                partition = %log.topic_partition(),
                 "no replica can replace the removed segments of a compacted log"
             );
-            self.log.set_lacks_compacted_segments(false);
+            log.set_lacks_compacted_segments(false);
+        } else {
+            self.outcome.is_postponed = true;
         }
-        copied
+        Ok(())
     }
 
     /// Returns whether another replica has a record at one of `offsets`.

@@ -256,6 +256,12 @@ impl Partition {
             }
         }
 
+        // The removed segments can be anywhere in the log.
+        let offsets = log.local_start_offset()..log.log_end_offset();
+        if damage.is_empty() && !offsets.is_empty() && log.lacks_compacted_segments() {
+            damage.push(Damage { offsets, state });
+        }
+
         damage
     }
 

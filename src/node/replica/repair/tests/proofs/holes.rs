@@ -312,6 +312,7 @@ fn removed_segments_of_a_compacted_log_wait_for_an_in_sync_replica() {
     let only_member = image::Partition::from(&partition(&[0, 1], &[0]));
     replica.repair_round(&only_member, &mut |_, _| Response::Unavailable);
     assert!(replica.needs_repair());
+    assert_eq!(replica.damage()[0].offsets, 0..15);
 
     pair.repair();
     assert_eq!(pair.offsets(), Vec::from_iter(0..15));
