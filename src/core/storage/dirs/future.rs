@@ -246,8 +246,7 @@ mod tests {
         let node = Node::with_faults(
             2,
             faults(move |_, path| {
-                let is_in_old_dir = path.to_string_lossy().contains("/dir0");
-                if is_in_old_dir && fails.load(Ordering::SeqCst) {
+                if path.ends_with("dir0/.kafka_cleanshutdown") && fails.load(Ordering::SeqCst) {
                     return Err(nix::errno::Errno::EIO.into());
                 }
                 Ok(())
