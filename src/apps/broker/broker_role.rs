@@ -17,6 +17,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use ottla_api::Node;
 use ottla_base::Clock;
 use ottla_config::{BrokerConfig, Settings, keys};
@@ -61,14 +62,31 @@ pub(super) struct Joining {
 
 impl Joining {
     /// Registers the broker and starts its role. If this fails or is cancelled, the caller must
-    /// call [`Self::end`].
+    /// call [`Self::end`]. In any case, it must stop the `log_manager` that this starts.
     pub async fn register(
         &mut self,
         node: &Arc<Node>,
         log_dirs: &LogDirSet,
+        log_manager: &mut Option<LogManager>,
     ) -> Result<BrokerRole, BrokerError> {
-        let lifecycle =
-            BrokerLifecycle::register(node.controller.clone(), self.identity.clone()).await?;
+        // Replication starts with the metadata record, even if the response to the registration is
+        // lost. Retention and the checkpoints must then run too.
+        let metadata_applied = async {
+            (&mut self.metadata_applied).await?;
+            let dirs = log_dirs.data.clone();
+            let intervals = intervals(&node.config);
+            *log_manager = Some(LogManager::spawn(dirs, node.clock.clone(), intervals));
+            Ok::<_, oneshot::error::RecvError>(())
+        };
+        let metadata_applied = metadata_applied.shared();
+
+        let identity = self.identity.clone();
+        let mut registration = pin!(BrokerLifecycle::register(node.controller.clone(), identity));
+        let lifecycle = tokio::select! {
+            biased;
+            registered = &mut registration => registered?,
+            _ = metadata_applied.clone() => registration.await?,
+        };
         let epoch = lifecycle.epoch();
 
         // If the start fails or is cancelled from here on, `end` must return the new epoch.
@@ -80,7 +98,7 @@ impl Joining {
         spawn_blocking(move || dirs.record_run(epoch)).await?;
 
         tokio::select! {
-            applied = &mut self.metadata_applied => applied.map_err(io::Error::other)?,
+            applied = metadata_applied => applied.map_err(io::Error::other)?,
             // Another process may register with the same id right after this one. If both
             // registrations arrive in one metadata update, no image ever shows this process as
             // registered, and `metadata_applied` is never signalled.
@@ -120,7 +138,6 @@ pub(super) struct BrokerRole {
     unwritable_reports: JoinHandle<()>,
     /// `None` if no connections to other brokers are configured; such a node is the only broker.
     replication: Option<Replication>,
-    log_manager: LogManager,
     /// `None` when `log.cleaner.enable` is false.
     log_cleaner: Option<LogCleaner>,
     scrubber: ScrubTasks,
@@ -129,7 +146,7 @@ pub(super) struct BrokerRole {
 }
 
 impl BrokerRole {
-    /// Starts log maintenance and the heartbeats that make the controller unfence the broker.
+    /// Starts the cleaner, the scrubber and the heartbeats that make the controller unfence the broker.
     fn start_serving(
         lifecycle: BrokerLifecycle,
         membership: Membership,
@@ -157,8 +174,6 @@ impl BrokerRole {
 
         let heartbeats = spawn_heartbeats(node, lifecycle.clone(), dir_failures.clone());
 
-        let log_manager =
-            LogManager::spawn(log_dirs.data.clone(), clock.clone(), intervals(config));
         let log_cleaner = if config.get(keys::LOG_CLEANER_ENABLE) {
             Some(start_cleaner(node, log_dirs, clock))
         } else {
@@ -180,7 +195,6 @@ impl BrokerRole {
             heartbeats,
             unwritable_reports,
             replication,
-            log_manager,
             log_cleaner,
             scrubber,
             balancer: None,
@@ -301,7 +315,6 @@ impl BrokerRole {
         if let Some(log_cleaner) = self.log_cleaner {
             log_cleaner.stop().await;
         }
-        self.log_manager.stop().await;
 
         self.lifecycle.epoch()
     }

@@ -136,6 +136,8 @@ pub struct Broker {
     /// Deletes old segments of the metadata log. `None` if that log is in one of the data
     /// directories of a broker, whose own log manager covers it.
     metadata_log_manager: Option<LogManager>,
+    /// Maintains the partitions, once the broker has applied the metadata with its registration.
+    log_manager: Option<LogManager>,
 
     /// Set until the broker has registered and applied the metadata; `None` on a controller-only
     /// node.
@@ -287,6 +289,7 @@ impl Broker {
             key_watch,
             metadata_thread,
             metadata_log_manager,
+            log_manager: None,
             joining,
             broker_role: None,
             tier,
@@ -302,7 +305,9 @@ impl Broker {
     /// cleanly.
     pub async fn serve_clients(&mut self) -> Result<(), BrokerError> {
         if let Some(joining) = &mut self.joining {
-            let role = joining.register(&self.node, &self.log_dirs).await?;
+            let role = joining
+                .register(&self.node, &self.log_dirs, &mut self.log_manager)
+                .await?;
             self.joining = None;
             let role = self.broker_role.insert(role);
 
@@ -407,6 +412,9 @@ impl Broker {
             Some(role) => Some(role.end().await),
             None => self.joining.map(Joining::end),
         };
+        if let Some(manager) = self.log_manager {
+            manager.stop().await;
+        }
         self.node.transactions.close();
         self.node.share_persister.local.close();
         self.node.groups.close();
