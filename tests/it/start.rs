@@ -1,83 +1,102 @@
-//! Tests for the start of a broker: it opens its port only after the controller has unfenced it.
+//! Tests for the start of a broker whose controller is slow to respond.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, mpsc};
 use std::thread;
 
-use kafka_protocol::messages::{BrokerHeartbeatRequest, MetadataRequest};
+use kafka_protocol::messages::{
+    BrokerHeartbeatRequest, BrokerRegistrationRequest, MetadataRequest,
+};
 use kafka_protocol::protocol::Request;
 use test_client::Client;
 use tokio::sync::watch;
 
 use crate::cluster::{controller_with, free_address, join_with, until};
+use crate::node::Node;
 
-/// A proxy in front of a controller. It delays BrokerHeartbeat requests until the test releases
-/// them.
+/// The messages that a [`Proxy`] delays.
+#[derive(Clone, Copy, PartialEq)]
+enum Delayed {
+    Heartbeats,
+    RegistrationResponses,
+}
+
+/// A proxy in front of a controller. It delays some messages until the test releases them.
+#[derive(Clone)]
 struct Proxy {
     address: SocketAddr,
-    /// Whether a heartbeat has arrived.
-    has_heartbeat: Arc<watch::Sender<bool>>,
-    forwards_heartbeats: Arc<watch::Sender<bool>>,
+    delayed: Delayed,
+    /// Whether such a message has arrived.
+    is_delaying: Arc<watch::Sender<bool>>,
+    is_released: Arc<watch::Sender<bool>>,
 }
 
 impl Proxy {
-    fn start(controller: String) -> Self {
+    /// Returns the proxy, and a controller that advertises it.
+    fn with_controller(delayed: Delayed) -> (Self, Node) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Self {
             address: listener.local_addr().unwrap(),
-            has_heartbeat: Arc::default(),
-            forwards_heartbeats: Arc::default(),
+            delayed,
+            is_delaying: Arc::default(),
+            is_released: Arc::default(),
         };
 
-        let has_heartbeat = proxy.has_heartbeat.clone();
-        let forwards = proxy.forwards_heartbeats.clone();
+        let at = free_address();
+        let (shared, target) = (proxy.clone(), at.clone());
         thread::spawn(move || {
             for client in listener.incoming() {
                 // The controller is not listening yet, or the client has closed the connection. In
                 // both cases, the client will connect again.
                 let Ok(client) = client else { continue };
-                let Ok(server) = TcpStream::connect(&controller) else {
+                let Ok(server) = TcpStream::connect(&target) else {
                     continue;
                 };
 
-                let from_server = server.try_clone().unwrap();
-                let to_client = client.try_clone().unwrap();
-                thread::spawn(move || copy_responses(from_server, to_client));
-
-                let has_heartbeat = has_heartbeat.clone();
-                let forwards = forwards.clone();
-                thread::spawn(move || forward(client, server, &has_heartbeat, &forwards));
+                let proxy = shared.clone();
+                thread::spawn(move || proxy.forward(client, server));
             }
         });
-        proxy
+
+        let advertised = format!("CONTROLLER://{}", proxy.address);
+        let settings = [("advertised.listeners", advertised.as_str())];
+        (proxy, controller_with(&at, "controller", &settings))
     }
-}
 
-fn copy_responses(mut server: TcpStream, mut client: TcpStream) {
-    let _ = io::copy(&mut server, &mut client);
-    let _ = client.shutdown(std::net::Shutdown::Both);
-}
+    /// Forwards one request and its response at a time.
+    fn forward(&self, mut client: TcpStream, mut server: TcpStream) -> io::Result<()> {
+        loop {
+            let request = read_frame(&mut client)?;
+            let api_key = i16::from_be_bytes([request[4], request[5]]);
+            if self.delayed == Delayed::Heartbeats && api_key == BrokerHeartbeatRequest::KEY {
+                self.delay();
+            }
+            server.write_all(&request)?;
 
-/// Copies requests to the controller. A heartbeat waits until `forwards_heartbeats` is set.
-fn forward(
-    mut client: TcpStream,
-    mut server: TcpStream,
-    has_heartbeat: &watch::Sender<bool>,
-    forwards_heartbeats: &watch::Sender<bool>,
-) -> io::Result<()> {
-    loop {
-        let mut size = [0; 4];
-        client.read_exact(&mut size)?;
-        let mut frame = vec![0; u32::from_be_bytes(size) as usize];
-        client.read_exact(&mut frame)?;
-
-        if frame[..2] == BrokerHeartbeatRequest::KEY.to_be_bytes() {
-            has_heartbeat.send_replace(true);
-            wait_until_set(forwards_heartbeats);
+            let response = read_frame(&mut server)?;
+            if self.delayed == Delayed::RegistrationResponses
+                && api_key == BrokerRegistrationRequest::KEY
+            {
+                self.delay();
+            }
+            client.write_all(&response)?;
         }
-        server.write_all(&[&size[..], &frame].concat())?;
     }
+
+    fn delay(&self) {
+        self.is_delaying.send_replace(true);
+        wait_until_set(&self.is_released);
+    }
+}
+
+/// Reads a message with its size.
+fn read_frame(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
+    let mut size = [0; 4];
+    stream.read_exact(&mut size)?;
+    let mut message = vec![0; u32::from_be_bytes(size) as usize];
+    stream.read_exact(&mut message)?;
+    Ok([&size[..], &message].concat())
 }
 
 fn wait_until_set(flag: &watch::Sender<bool>) {
@@ -90,10 +109,7 @@ fn wait_until_set(flag: &watch::Sender<bool>) {
 
 #[test]
 fn a_broker_opens_its_port_once_it_is_unfenced() {
-    let at = free_address();
-    let proxy = Proxy::start(at.clone());
-    let advertised = format!("CONTROLLER://{}", proxy.address);
-    let controller = controller_with(&at, "controller", &[("advertised.listeners", &advertised)]);
+    let (proxy, controller) = Proxy::with_controller(Delayed::Heartbeats);
 
     let address: SocketAddr = free_address().parse().unwrap();
     let (close, closed) = mpsc::channel::<()>();
@@ -106,7 +122,7 @@ fn a_broker_opens_its_port_once_it_is_unfenced() {
         }
     });
 
-    wait_until_set(&proxy.has_heartbeat);
+    wait_until_set(&proxy.is_delaying);
     let refused = TcpStream::connect(address)
         .map(drop)
         .map_err(|error| error.kind());
@@ -116,7 +132,7 @@ fn a_broker_opens_its_port_once_it_is_unfenced() {
         "the broker is fenced"
     );
 
-    proxy.forwards_heartbeats.send_replace(true);
+    proxy.is_released.send_replace(true);
     until("the port is open", || TcpStream::connect(address).is_ok());
     let brokers = Client::connect(address)
         .call(12, &MetadataRequest::default())
@@ -127,4 +143,25 @@ fn a_broker_opens_its_port_once_it_is_unfenced() {
     drop(close);
     broker.join().unwrap();
     drop(controller);
+}
+
+/// The broker replicates as soon as the metadata log has its registration.
+#[test]
+fn a_broker_writes_checkpoints_without_the_response_to_its_registration() {
+    let (proxy, _controller) = Proxy::with_controller(Delayed::RegistrationResponses);
+    let dir = tempfile::tempdir().unwrap();
+
+    let broker = thread::spawn({
+        let controllers = proxy.address.to_string();
+        let path = dir.path().display().to_string();
+        move || {
+            let interval = ("log.flush.start.offset.checkpoint.interval.ms", "10");
+            join_with(&controllers, "2", &[("log.dirs", &path), interval]);
+        }
+    });
+
+    let checkpoint = dir.path().join("log-start-offset-checkpoint");
+    until("the checkpoint is written", || checkpoint.exists());
+    proxy.is_released.send_replace(true);
+    broker.join().unwrap();
 }

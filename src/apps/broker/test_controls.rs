@@ -18,6 +18,9 @@ impl Broker {
             role.abort().await;
             role.end().await;
         }
+        if let Some(manager) = self.log_manager {
+            manager.stop().await;
+        }
 
         self.node.transactions.close();
         self.node.share_persister.local.close();
