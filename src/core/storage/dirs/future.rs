@@ -265,7 +265,7 @@ mod tests {
 
         is_broken.store(true, Ordering::SeqCst);
         for _ in 0..2 {
-            let dirs = node.start();
+            let dirs = node.start_available();
             let created = create(&dirs, new_dir);
             assert!(matches!(created, Err(StorageError::Offline(_))));
             dirs.deferred_io().run_unlinks(dirs.dirs()[1].disk(), 0);

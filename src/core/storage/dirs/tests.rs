@@ -38,9 +38,20 @@ impl Node {
     /// Opens the directories and loads their logs. Those of another topic than [`TOPIC_ID`] are
     /// stray.
     pub fn try_start(&self) -> Result<LogDirs> {
-        let dirs = LogDirs::open_on(&self.paths, None, |path| {
-            Disk::with_faults(path, self.faults.clone())
-        })?;
+        Self::load(LogDirs::open_on(&self.paths, None, |path| self.disk(path))?)
+    }
+
+    /// Like [`Self::start`], but a directory that fails goes offline.
+    pub fn start_available(&self) -> LogDirs {
+        let dirs = LogDirs::open_available(&self.paths, None, |path| self.disk(path));
+        Self::load(dirs.unwrap()).unwrap()
+    }
+
+    fn disk(&self, path: &Path) -> Disk {
+        Disk::with_faults(path, self.faults.clone())
+    }
+
+    fn load(dirs: LogDirs) -> Result<LogDirs> {
         dirs.load_all(&LoadOptions {
             threads_per_dir: 2,
             now_ms: 0,
