@@ -167,6 +167,34 @@ impl Fixture {
 }
 
 #[tokio::test]
+async fn a_shard_that_has_missed_an_epoch_appends_nothing_in_the_new_one() {
+    let mut fixture = Fixture::with_topic(1);
+    fixture.commit("g", "t", Uuid::nil(), 7).await;
+
+    // The loss of the leadership and its return arrive in one change.
+    let mut delta = Delta::default();
+    let image = &mut fixture.node.image;
+    for leader in [-1, NODE_ID] {
+        let change = PartitionChangeRecord {
+            topic_id: TOPIC_ID,
+            leader,
+            ..PartitionChangeRecord::default()
+        };
+        image
+            .apply(&change.into(), image.offset + 1, &mut delta)
+            .unwrap();
+    }
+    fixture.groups.close_outdated(&fixture.node.image, &delta);
+    fixture.node.manager.apply(&fixture.node.image, &delta);
+
+    let response = fixture.commit("g", "t", Uuid::nil(), 8).await;
+    assert_eq!(response, Response::Failed(ErrorCode::NotCoordinator));
+
+    fixture.publish(&delta);
+    assert_eq!(fixture.offset("g").await, Some(7));
+}
+
+#[tokio::test]
 async fn without_the_offsets_topic_there_is_no_coordinator() {
     let fixture = Fixture::new();
     let response = fixture.commit("g", "t", Uuid::nil(), 1).await;
