@@ -146,7 +146,7 @@ pub(super) struct BrokerRole {
 }
 
 impl BrokerRole {
-    /// Starts the cleaner, the scrubber and the heartbeats that make the controller unfence the broker.
+    /// Starts the cleaner, the scrubber and the heartbeats, with which the broker is unfenced.
     fn start_serving(
         lifecycle: BrokerLifecycle,
         membership: Membership,

@@ -15,6 +15,7 @@ use std::sync::{Arc, mpsc};
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::join_all;
 use ottla_base::ids::TopicIdPartition;
+use ottla_client::configs::{self, ResourceKind};
 use ottla_client::producer::{Record, TopicWriter};
 use ottla_client::{Client, NewTopic, Producer, ProducerSettings};
 use ottla_client_operations::balancer::{Directive, read_directives};
@@ -86,9 +87,38 @@ async fn check_recovery(cluster: &Cluster) -> Result<()> {
 
     let state = State::read(&client).await?;
     let health = Health::of(&state);
+    resume_copies_of_new_logs(cluster, &client, &health).await?;
     ensure!(passes(&health), "the health check reports {health:?}");
 
     check_metadata_and_update_voters(cluster, &client).await
+}
+
+/// Enables the remote copies of each stream whose whole log an unclean election has replaced. The
+/// health check reports the earlier log until the next copy (`docs/operating/tiered-failures.md`).
+async fn resume_copies_of_new_logs(
+    cluster: &Cluster,
+    client: &Client,
+    health: &Health,
+) -> Result<()> {
+    let streams = cluster.streams.borrow().clone();
+    for stream in streams {
+        let prefix = format!(" {}-", stream.name);
+        let is_reported = health.problems.iter().any(|problem| {
+            problem.message.contains(&prefix) && problem.message.contains("of an earlier log")
+        });
+        if is_reported {
+            let topic = configs::ConfigResource::new(ResourceKind::Topic, stream.name.clone());
+            let setting = (
+                "remote.log.copy.disable".to_owned(),
+                Some("false".to_owned()),
+            );
+            let validate_only = false;
+            client
+                .alter_configs(&topic, &[setting], validate_only)
+                .await?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the health check reports a healthy cluster in which no node restarts.
