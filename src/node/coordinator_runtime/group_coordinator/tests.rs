@@ -177,6 +177,7 @@ async fn a_shard_that_has_missed_an_epoch_appends_nothing_in_the_new_one() {
     for leader in [-1, NODE_ID] {
         let change = PartitionChangeRecord {
             topic_id: TOPIC_ID,
+            partition_id: 0,
             leader,
             ..PartitionChangeRecord::default()
         };
