@@ -22,7 +22,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use futures::future::join_all;
 use tokio::task::{LocalSet, spawn_local};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::info;
 
 use crate::actions::{
@@ -124,6 +124,7 @@ async fn simulate(plan: Plan) -> Result<()> {
         run_loss(cluster, any(DIRECTED_LOSSES)?.run(cluster), Vec::new()).await?;
     }
     if has_ending {
+        await_retransmissions().await;
         await_planned_state(cluster).await;
         any(ENDINGS)?.run(cluster).await;
     }
@@ -193,11 +194,19 @@ async fn round(cluster: &'static Cluster) -> Result<()> {
         }
         Failovers => run_failovers(cluster).await?,
         Procedure => {
+            await_retransmissions().await;
             await_planned_state(cluster).await;
             run_one(cluster, PROCEDURES).await;
         }
     }
     Ok(())
+}
+
+/// Waits until the packets that earlier faults have dropped are sent again. One of them may have an
+/// abandoned request, such as the removal of a voter, that a procedure does not expect.
+async fn await_retransmissions() {
+    let settled_at = kernel::with(|kernel| kernel.network.settled_at);
+    sleep(settled_at.saturating_sub(now())).await;
 }
 
 /// Waits until the cluster is healthy, and has the settings of its plan.
