@@ -73,9 +73,6 @@ fn replica_subscriber(node: &Arc<Node>) -> impl Subscriber + use<> {
     let node = node.clone();
     move |image: &Arc<Image>, delta: &Delta| {
         if node.config.is_broker {
-            node.groups.close_outdated(image, delta);
-            node.transactions.close_outdated(image, delta);
-            node.share_persister.local.close_outdated(image, delta);
             node.replicas.apply(image, delta)
         } else {
             node.replicas.apply_configs(image, delta)

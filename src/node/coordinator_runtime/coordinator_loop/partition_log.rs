@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ottla_base::{Clock, ErrorCode};
 use ottla_replica::purgatory::Registration;
-use ottla_replica::{Acks, NO_EPOCH, Partition, ReplicaError};
+use ottla_replica::{NO_EPOCH, Partition, ReplicaError};
 use ottla_storage::batch::ValidBatch;
 use ottla_storage::{AppendInfo, AppendOrigin, ReadBound, ReadError, ReadOptions};
 use ottla_tasks::critical;
@@ -82,7 +82,8 @@ pub struct PartitionLog {
     partition: Arc<Partition>,
     clock: Arc<dyn Clock>,
     runtime: tokio::runtime::Handle,
-    /// [`Partition::filled_gaps`] before the load.
+    /// The leader epoch and [`Partition::filled_gaps`] before the load.
+    loaded_epoch: i32,
     filled_gaps: u64,
 }
 
@@ -93,6 +94,7 @@ impl PartitionLog {
         runtime: tokio::runtime::Handle,
     ) -> Self {
         Self {
+            loaded_epoch: partition.leader_epoch(),
             filled_gaps: partition.filled_gaps(),
             partition,
             clock,
@@ -108,7 +110,9 @@ impl CoordinatorLog for PartitionLog {
         // The append returns without waiting for replicas. The loop watches `committed_end`
         // instead.
         let now_ms = self.clock.now_ms();
-        let job = self.partition.append(batch, origin, Acks::All, now_ms);
+        let job = self
+            .partition
+            .append_from_state(batch, origin, self.loaded_epoch, now_ms);
         // There is no result if the thread that writes to this log directory has stopped.
         let appended = job.done().await.unwrap_or(Err(ReplicaError::Offline));
         let info = appended.map_err(|error| error.code())?;
@@ -188,6 +192,7 @@ async fn sync(partition: Arc<Partition>, info: AppendInfo) {
 
 #[cfg(test)]
 mod tests {
+    use ottla_replica::Acks;
     use ottla_replica::test_node::{TestNode, batch};
 
     use super::*;

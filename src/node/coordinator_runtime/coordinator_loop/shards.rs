@@ -58,14 +58,11 @@ impl<M: Machine> Shard<M> {
             return true;
         }
 
-        // A shard that is closed, for example after a failed load, is opened again.
-        !self.has_missed_epoch(leader_epoch) && !self.handle.is_closed()
-    }
-
-    /// Returns whether another node may have led the partition before `leader_epoch`, so that the
-    /// state and the timers of this shard are outdated.
-    fn has_missed_epoch(&self, leader_epoch: i32) -> bool {
-        leader_epoch > self.leader_epoch + 1
+        // The loaded state is valid as long as no other node has written to the partition. If an
+        // epoch was skipped, another node may have led the partition in it. A shard that is closed,
+        // for example after a failed load, is opened again.
+        let skips_epoch = leader_epoch > self.leader_epoch + 1;
+        !skips_epoch && !self.handle.is_closed()
     }
 }
 
@@ -142,22 +139,6 @@ impl<M: Machine> Shards<M> {
         let shards = self.shards.read();
         for shard in shards.values() {
             action(&shard.handle);
-        }
-    }
-
-    /// Closes the shards that have missed a leader epoch. Runs before the replica manager applies
-    /// `image`, because they could otherwise append in the new epoch until [`Self::apply`].
-    pub fn close_outdated(&self, image: &Image, delta: &Delta) {
-        let topic = image.topics.by_name(self.topic);
-        let Some(topic) = topic.filter(|topic| delta.topics.contains_key(&topic.id)) else {
-            return;
-        };
-
-        for (index, shard) in self.shards.read().iter() {
-            let state = topic.partitions.get(index);
-            if state.is_some_and(|state| shard.has_missed_epoch(state.leader_epoch)) {
-                shard.handle.close();
-            }
         }
     }
 

@@ -150,11 +150,6 @@ impl GroupCoordinator {
         self.shards.load_times(window)
     }
 
-    /// Closes the outdated shards. Runs before the replica manager applies the change.
-    pub fn close_outdated(&self, image: &Image, delta: &Delta) {
-        self.shards.close_outdated(image, delta);
-    }
-
     /// Loads the partitions that this node now leads, unloads the others, deletes the offsets of
     /// deleted topics, and sends topic and setting changes to the groups. Runs after the replica
     /// manager has applied the same change.

@@ -185,7 +185,6 @@ async fn a_shard_that_has_missed_an_epoch_appends_nothing_in_the_new_one() {
             .apply(&change.into(), image.offset + 1, &mut delta)
             .unwrap();
     }
-    fixture.groups.close_outdated(&fixture.node.image, &delta);
     fixture.node.manager.apply(&fixture.node.image, &delta);
 
     let response = fixture.commit("g", "t", Uuid::nil(), 8).await;

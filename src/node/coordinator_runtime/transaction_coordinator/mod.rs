@@ -304,11 +304,6 @@ impl TransactionCoordinator {
         self.shards.load_times(window)
     }
 
-    /// Closes the outdated shards. Runs before the replica manager applies the change.
-    pub fn close_outdated(&self, image: &Image, delta: &Delta) {
-        self.shards.close_outdated(image, delta);
-    }
-
     /// Applies metadata changes: changed leaders and the finalized transaction version. Runs after
     /// the replica manager has applied the same change.
     pub fn apply(self: &Arc<Self>, image: &Arc<Image>, delta: &Delta, replicas: &ReplicaManager) {

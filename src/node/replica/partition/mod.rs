@@ -316,7 +316,10 @@ impl Partition {
                 // followers may have truncated their logs.
                 let is_next_epoch = state.leader_epoch == leadership.epoch + 1;
                 let previous_isr = is_next_epoch.then_some(&*leadership.isr.get_mut());
-                let next = self.lead(state, previous_isr)?;
+                let mut next = self.lead(state, previous_isr)?;
+                if is_next_epoch {
+                    next.consecutive_since = leadership.consecutive_since;
+                }
                 *role = Role::Leader(Leadership { since, ..next });
             }
 
@@ -360,6 +363,7 @@ impl Partition {
         self.traffic.lead(epoch_start);
 
         Ok(Leadership {
+            consecutive_since: state.leader_epoch,
             epoch: state.leader_epoch,
             since: state.leader_epoch,
             epoch_start,
@@ -447,6 +451,21 @@ impl Partition {
         self.run_in_dir_queue(move || partition.append_blocking(batch, origin, acks, now_ms))
     }
 
+    /// Like [`Self::append`] with [`Acks::All`], for records that result from state which was
+    /// loaded in `loaded_epoch`. Fails if another node may have led the partition since then.
+    pub fn append_from_state(
+        self: &Arc<Self>,
+        batch: ValidBatch,
+        origin: AppendOrigin,
+        loaded_epoch: i32,
+        now_ms: i64,
+    ) -> SubmittedJob<Result<AppendInfo, ReplicaError>> {
+        let partition = self.clone();
+        self.run_in_dir_queue(move || {
+            partition.append_and_count(batch, origin, Acks::All, Some(loaded_epoch), now_ms)
+        })
+    }
+
     /// Like [`Self::append`], but never runs on the current thread. For callers that other tasks
     /// wait for, so that a hanging disk does not block those tasks too.
     pub fn append_queued(
@@ -471,8 +490,19 @@ impl Partition {
         acks: Acks,
         now_ms: i64,
     ) -> Result<AppendInfo, ReplicaError> {
+        self.append_and_count(batch, origin, acks, None, now_ms)
+    }
+
+    fn append_and_count(
+        &self,
+        batch: ValidBatch,
+        origin: AppendOrigin,
+        acks: Acks,
+        loaded_epoch: Option<i32>,
+        now_ms: i64,
+    ) -> Result<AppendInfo, ReplicaError> {
         let bytes = batch.size_bytes();
-        let appended = self.try_append(batch, origin, acks, now_ms);
+        let appended = self.try_append(batch, origin, acks, loaded_epoch, now_ms);
 
         let error = appended.as_ref().err().map(ReplicaError::code);
         self.traffic.produced(bytes, error);
@@ -488,10 +518,15 @@ impl Partition {
         batch: ValidBatch,
         origin: AppendOrigin,
         acks: Acks,
+        loaded_epoch: Option<i32>,
         now_ms: i64,
     ) -> Result<AppendInfo, ReplicaError> {
         let role = self.role.read();
         let leadership = role.leadership()?;
+        if loaded_epoch.is_some_and(|epoch| epoch < leadership.consecutive_since) {
+            return Err(ReplicaError::NotLeader);
+        }
+
         let log = self.log.load();
         if acks == Acks::All {
             leadership.check_min_isr(&log)?;

@@ -30,6 +30,8 @@ pub(super) struct Leadership {
     /// First epoch of this node's uninterrupted leadership. All records appended since then are
     /// still in the log.
     pub since: i32,
+    /// First epoch from which this node has seen each epoch. Another node may have led before it.
+    pub consecutive_since: i32,
     /// Log end offset at the start of the leader epoch.
     pub epoch_start: i64,
     /// Whether there are no other replicas, so that `isr` need not be checked.
