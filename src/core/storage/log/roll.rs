@@ -76,7 +76,7 @@ impl Log {
     }
 
     /// Starts a new segment at the log end, unless the active one is empty.
-    pub(crate) fn roll_now(&self, now_ms: i64) -> Result<()> {
+    pub fn roll_now(&self, now_ms: i64) -> Result<()> {
         let mut writer = self.lock_writer();
         self.roll(&mut writer, self.log_end_offset(), now_ms)?;
         Ok(())

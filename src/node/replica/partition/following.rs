@@ -144,6 +144,11 @@ impl Partition {
             return complete_dropped_batch(log, &dropped, position, now_ms).map(Some);
         }
 
+        // A new segment keeps such records out of remote storage, from which a restore takes them.
+        if may_have_diverged_below_log_start(position, data) {
+            log.roll_now(now_ms)?;
+        }
+
         let info = match append(log, data, position.leader_epoch, now_ms) {
             Ok(info) => info,
             Err(error) => {
@@ -383,6 +388,7 @@ impl Partition {
         raises_log_start
             || refetches_damaged_epoch(&log, position)
             || dropped_batch_at(position, data).is_some()
+            || may_have_diverged_below_log_start(position, data)
     }
 
     /// Whether the response contains records or new offsets.
@@ -393,6 +399,15 @@ impl Partition {
             || high_watermark > log.high_watermark()
             || data.log_start_offset > log.log_start_offset()
     }
+}
+
+/// Returns whether the last local records may never have been committed. The leader cannot detect
+/// that once it has deleted their offsets, and with them its entry for their epoch.
+fn may_have_diverged_below_log_start(position: &FetchPosition, data: &LeaderData) -> bool {
+    position.offset <= data.log_start_offset
+        && position.last_fetched_epoch != NO_EPOCH
+        && AnyBatch::parse(&data.records)
+            .is_ok_and(|first| first.leader_epoch() > position.last_fetched_epoch)
 }
 
 /// Returns whether appending `data` first syncs `leader-epoch-checkpoint`.
