@@ -88,6 +88,24 @@ def test_credentials_of_the_aws_tools(ctx):
     expect_values(cluster, "t", write_segments(cluster, "t", ["a"]))
 
 
+def test_failure_ends_during_a_backlog(ctx):
+    """The health check reports no earlier failure while the broker copies its backlog."""
+    cluster, proxy = behind_proxy(ctx)
+    proxy.fault = lambda method, path: 403
+    cluster.create("t", [1], **TIERED, segment_ms=1)
+    for number in range(100):
+        cluster.write("t", str(number))
+        time.sleep(0.002)
+
+    def is_failing():
+        return "Tiered storage fails" in ottla("cluster", "health", "-b", cluster[1].bootstrap)[1]
+
+    eventually(is_failing, "the failure is reported")
+    proxy.fault = lambda method, path: time.sleep(0.3)
+    eventually(lambda: not is_failing(), "the report ends", 30)
+    expect(offset(cluster, "t", EARLIEST_LOCAL) < 90, "the backlog is already copied")
+
+
 @pytest.mark.parametrize("status", [403, 503])
 def test_outage(ctx, status):
     """While the store rejects requests, the broker restarts, keeps its segments, serves them, and

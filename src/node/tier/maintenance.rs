@@ -25,6 +25,7 @@ use ottla_replica::Partition;
 use ottla_replica::remote::WaitKind;
 use ottla_storage::LogConfig;
 use ottla_tasks::spawn_blocking;
+use tokio::time::Instant;
 
 use crate::Tier;
 use crate::copy::{Attempt, DueSegment, due_segments, segment_id};
@@ -117,8 +118,9 @@ impl Tier {
         self.compare_with_replicas(partition, offsets_in_neither_tier)
             .await?;
 
-        // After a failed deletion, the remaining steps only copy.
+        // After a failed deletion, the steps only copy until the end of the interval.
         let mut deletion_error: Option<TierError> = None;
+        let mut interval_start = Instant::now();
         loop {
             let may_delete = deletion_error.is_none();
             let step = self.run_step(partition, progress, may_delete).await?;
@@ -126,8 +128,25 @@ impl Tier {
             if !step.has_advanced {
                 break;
             }
+
+            // A backlog can keep this loop running for hours.
+            if interval_start.elapsed() >= self.interval {
+                let result = self.conclude(partition, deletion_error.take()).await;
+                let error = result.err().map(|error| error.to_string());
+                partition.update_remote_stats(|stats| stats.error = error);
+                interval_start = Instant::now();
+            }
         }
 
+        self.conclude(partition, deletion_error).await
+    }
+
+    /// Returns the result of the steps so far: a failed deletion, or records that a leader lacks.
+    async fn conclude(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        deletion_error: Option<TierError>,
+    ) -> Result<()> {
         if !partition.is_leader() {
             return Ok(());
         }
