@@ -1,6 +1,7 @@
 """S3 (moto and MinIO) and Azure Blob Storage (Azurite), and stores that fail."""
 
 import threading
+import time
 
 import pytest
 
