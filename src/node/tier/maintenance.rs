@@ -124,6 +124,10 @@ impl Tier {
         loop {
             let may_delete = deletion_error.is_none();
             let step = self.run_step(partition, progress, may_delete).await?;
+            if step.deletion_error.is_some() {
+                // The failure may have taken a whole interval.
+                interval_start = Instant::now();
+            }
             deletion_error = deletion_error.or(step.deletion_error);
             if !step.has_advanced {
                 break;
