@@ -217,6 +217,7 @@ impl Move {
         let is_own_target = |dir: &mut Uuid| *dir == self.dir_id();
         self.partition.next_dir.lock().take_if(is_own_target);
         self.manager.cluster.writability_changed.notify_one();
+        self.partition.repair_if_damaged();
 
         match outcome {
             Ok(true) => self.checkpoint(),
@@ -358,6 +359,11 @@ impl Move {
             return Ok(Step::Again);
         }
 
+        // The move does not wait for this repair, which may need the space of the new directory. If
+        // the repair has ended, the check below sees that it has replaced the segments.
+        let lacks_segments = current.lacks_compacted_segments();
+        self.future.set_lacks_compacted_segments(lacks_segments);
+
         let is_replaced = self.partition.replace_log(&self.future, || {
             if may_fill_gap(current) || current.truncations() != truncations {
                 return Ok(false);
@@ -428,9 +434,6 @@ impl Move {
         if let Some(epoch) = current.latest_epoch() {
             self.future.assign_epoch(epoch, end);
         }
-        // The move must not wait for that repair, which may need the space of the new directory.
-        self.future
-            .set_lacks_compacted_segments(current.lacks_compacted_segments());
         self.future.raise_high_watermark(current.high_watermark());
         self.future
             .delete_records_before(current.log_start_offset())?;
