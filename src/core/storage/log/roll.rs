@@ -75,9 +75,13 @@ impl Log {
         self.create_segment(base_offset, now_ms)
     }
 
-    /// Starts a new segment at the log end, unless the active one is empty.
+    /// Starts a new segment at the log end, unless the active one is empty or the log is closed.
     pub fn roll_now(&self, now_ms: i64) -> Result<()> {
         let mut writer = self.lock_writer();
+        if self.is_closed() {
+            return Ok(());
+        }
+
         self.roll(&mut writer, self.log_end_offset(), now_ms)?;
         Ok(())
     }
