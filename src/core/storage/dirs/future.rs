@@ -35,8 +35,8 @@ pub(super) struct UnfinishedCopy {
     partition: TopicPartition,
     dir_id: Uuid,
     path: PathBuf,
-    /// Whether a log directory had the partition under its plain name.
-    has_original: bool,
+    /// The log directory that had the partition under its plain name.
+    original_dir: Option<Arc<LogDir>>,
 }
 
 impl LogDirs {
@@ -170,13 +170,13 @@ impl LogDirs {
         let name = partition.to_string();
         tracing::warn!(path = %path.display(), "found an interrupted move between log directories");
 
-        let has_original = self.dirs.iter().any(|dir| dir.path().join(&name).exists());
-        if has_original || !path.join(COMPLETE_MARKER).exists() {
+        let original_dir = self.dirs.iter().find(|dir| dir.path().join(&name).exists());
+        if original_dir.is_some() || !path.join(COMPLETE_MARKER).exists() {
             self.unfinished_copies.lock().push(UnfinishedCopy {
                 partition: partition.clone(),
                 dir_id: dir.id(),
                 path,
-                has_original,
+                original_dir: original_dir.cloned(),
             });
             return Ok(None);
         }
@@ -195,16 +195,14 @@ impl LogDirs {
     /// the target, so only the copy shows later starts that they must not create the replica there.
     pub(super) fn discard_unfinished_copies(&self, now_ms: i64) {
         let has_offline_dir = self.dirs.iter().any(|dir| dir.is_offline());
-        let is_original_available = |copy: &mut UnfinishedCopy| {
-            !has_offline_dir
-                || self
-                    .get(&copy.partition)
-                    .is_some_and(|log| !log.is_offline())
+        let is_original_available = |copy: &mut UnfinishedCopy| match &copy.original_dir {
+            Some(dir) => !dir.is_offline(),
+            None => !has_offline_dir,
         };
 
         let mut copies = self.unfinished_copies.lock();
         for copy in copies.extract_if(.., is_original_available) {
-            if copy.has_original
+            if copy.original_dir.is_some()
                 && let Some(dir) = self.dir(copy.dir_id)
             {
                 self.deferred_io
