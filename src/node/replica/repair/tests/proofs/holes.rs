@@ -289,9 +289,12 @@ fn a_gap_stays_suspected_while_the_repair_of_a_later_one_waits() {
 
     // The source confirms the later gap, and then stops responding.
     let mut is_first = true;
-    pair.repair_with(|response| match std::mem::take(&mut is_first) {
-        true => response,
-        false => Response::Unavailable,
+    pair.repair_with(|response| {
+        if std::mem::take(&mut is_first) {
+            response
+        } else {
+            Response::Unavailable
+        }
     });
     assert_eq!(pair.nodes[0].partition(0).filled_gaps(), 0);
 
