@@ -193,7 +193,7 @@ def test_gap_is_not_copied_while_a_replica_may_have_it(ctx):
 
 
 def test_gap_inside_a_segment_is_filled_before_its_copy(ctx):
-    """No start finds such a gap. A follower has it after it has fetched from a leader with a loss."""
+    """No start finds such a gap, which a follower can fetch from a leader with a loss."""
     cluster = tiered_cluster(ctx, 3)
     cluster.create("t", [1, 2], **DELAYED | {"segment_ms": 3_600_000})
     values = write_local_segments(cluster, 3)
