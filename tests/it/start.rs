@@ -44,7 +44,8 @@ impl Proxy {
         };
 
         let at = free_address();
-        let (shared, target) = (proxy.clone(), at.clone());
+        let shared = proxy.clone();
+        let target = at.clone();
         thread::spawn(move || {
             for client in listener.incoming() {
                 // The controller is not listening yet, or the client has closed the connection. In

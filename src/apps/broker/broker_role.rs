@@ -146,7 +146,7 @@ pub(super) struct BrokerRole {
 }
 
 impl BrokerRole {
-    /// Starts the cleaner, the scrubber and the heartbeats, with which the broker is unfenced.
+    /// Starts the cleaner, the scrubber, and the heartbeats that lead to the unfencing.
     fn start_serving(
         lifecycle: BrokerLifecycle,
         membership: Membership,

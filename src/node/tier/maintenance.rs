@@ -125,7 +125,7 @@ impl Tier {
             let may_delete = deletion_error.is_none();
             let step = self.run_step(partition, progress, may_delete).await?;
             if step.deletion_error.is_some() {
-                // The failure may have taken a whole interval.
+                // A deletion can time out slowly, so the interval for copies starts only now.
                 interval_start = Instant::now();
             }
             deletion_error = deletion_error.or(step.deletion_error);

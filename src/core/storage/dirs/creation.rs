@@ -68,7 +68,8 @@ impl LogDirs {
         config: Arc<LogConfig>,
         now_ms: i64,
     ) -> Result<Arc<Log>> {
-        // The metadata names the target of a move before the log is there.
+        // During a move, the metadata assigns the target directory while the log is still in the
+        // source directory, which may be the offline one.
         if self.has_unfinished_copy(partition)
             && let Some(dir) = self.dirs.iter().find(|dir| dir.is_offline())
         {

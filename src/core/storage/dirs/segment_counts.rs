@@ -8,7 +8,7 @@ use ottla_base::TopicPartition;
 use super::{LogDir, LogDirs};
 use crate::checkpoints::{self, Offsets};
 
-/// A log with fewer segments has none in the middle. Other evidence shows the loss of its ends.
+/// Smaller logs need no count, because startup detects the loss of a first or last segment anyway.
 const SEGMENTS_MIN: usize = 3;
 
 impl LogDirs {
@@ -16,7 +16,7 @@ impl LogDirs {
     pub(super) fn write_segment_counts(&self, dir: &LogDir, broker_epoch: i64) {
         let mut counts = Offsets::new();
         for log in self.logs_in(dir) {
-            // The next start must find a pending loss again.
+            // One extra segment makes the next start detect an unrepaired loss again.
             let has_loss = log.lacks_compacted_segments();
             let count = log.segments().len() + usize::from(has_loss);
             if has_loss || (!log.is_uncompacted() && count >= SEGMENTS_MIN) {

@@ -163,8 +163,8 @@ impl Log {
         let log_start = self.log_start_offset();
         let mut end = self.tiered_end().max(log_start);
 
-        // Only the repair of a damaged segment adds its batches to a producer state that lacks
-        // them. Without it, an abort could be indexed with too late a start.
+        // Keep a damaged segment until its repair has rebuilt the producer state. Otherwise, an
+        // aborted transaction could be indexed without its first records.
         let damaged_ranges = self.damage.ranges();
         if self.damage.was_skipped()
             && let Some(range) = damaged_ranges.iter().find(|it| it.next_offset > log_start)

@@ -82,8 +82,9 @@ pub struct PartitionLog {
     partition: Arc<Partition>,
     clock: Arc<dyn Clock>,
     runtime: tokio::runtime::Handle,
-    /// The leader epoch and [`Partition::filled_gaps`] before the load.
+    /// The leader epoch before the load.
     loaded_epoch: i32,
+    /// [`Partition::filled_gaps`] before the load.
     filled_gaps: u64,
 }
 

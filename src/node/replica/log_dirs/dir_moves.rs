@@ -173,7 +173,7 @@ impl ReplicaManager {
 impl Partition {
     /// Returns the log directory to which the controller should assign this replica.
     pub(crate) fn dir_to_report(&self) -> Uuid {
-        // The controller elects another leader only if the assigned directory has failed.
+        // An offline replica reports its failed directory, so that another leader is elected.
         let next_dir = self.next_dir.lock().filter(|_| !self.is_offline());
         next_dir.unwrap_or_else(|| self.log().dir_id())
     }
@@ -381,7 +381,7 @@ impl Move {
             self.manager.cluster.writability_changed.notify_one();
         }
 
-        // LOST is as good as the target: no start with an offline directory creates the replica.
+        // LOST is also safe: startup does not create such a replica while a directory is offline.
         let has_directories = self
             .manager
             .image()

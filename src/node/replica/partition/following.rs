@@ -144,7 +144,7 @@ impl Partition {
             return complete_dropped_batch(log, &dropped, position, now_ms).map(Some);
         }
 
-        // A new segment keeps such records out of remote storage, from which a restore takes them.
+        // Roll, so that divergent records are not uploaded to remote storage with the new ones.
         if may_have_diverged_below_log_start(position, data) {
             log.roll_now(now_ms)?;
         }

@@ -30,7 +30,8 @@ pub(super) struct Leadership {
     /// First epoch of this node's uninterrupted leadership. All records appended since then are
     /// still in the log.
     pub since: i32,
-    /// First epoch from which this node has seen each epoch. Another node may have led before it.
+    /// Like `since`, but reset when a metadata update skips a leader epoch, in which another node
+    /// may have led the partition.
     pub consecutive_since: i32,
     /// Log end offset at the start of the leader epoch.
     pub epoch_start: i64,

@@ -65,7 +65,7 @@ impl Round<'_> {
     /// Stops at the last sign of compaction, which may have removed the tombstones or the abort
     /// markers for the records of earlier gaps.
     pub(super) fn confirm_gaps(&mut self) -> Result<(), Stop> {
-        // A confirmed gap counts as compaction until it is filled, and would explain earlier ones.
+        // An unfilled gap looks like compaction, which would clear the suspicion of earlier gaps.
         let log = self.log;
         if log.has_requested_offsets() {
             return Ok(());

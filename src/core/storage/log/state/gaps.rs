@@ -65,7 +65,7 @@ impl Gaps {
         self.suspected.lock().retain(|gap| !examined.contains(gap));
     }
 
-    /// Records that a copy has reported the gaps up to `end`. Returns whether that is news.
+    /// Records that a copy has reported the gaps up to `end`. Returns whether it has increased.
     pub fn raise_reported_end(&self, end: i64) -> bool {
         self.reported_end.fetch_max(end, Ordering::AcqRel) < end
     }
