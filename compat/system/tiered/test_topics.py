@@ -721,6 +721,7 @@ def test_damaged_segment_is_not_copied(ctx):
     expect_values(cluster, "t", ["a", "b"])
 
 
+@pytest.mark.ci
 def test_only_replica_is_repaired_from_its_remote_copy(ctx):
     cluster = tiered_cluster(ctx, 3)
     cluster.create("t", [1], segment_ms=1, remote_storage_enable="true", local_retention_ms=-2)
