@@ -47,8 +47,10 @@ pub type Offsets = BTreeMap<TopicPartition, i64>;
 
 /// Reads offsets. A missing or empty file has no entries.
 pub fn read_offsets(path: &Path) -> Result<Offsets> {
+    let text = read_text(path)?.unwrap_or_default();
+
     let mut shared_topic = Arc::<str>::default();
-    let entries = parse_lines(path, |[topic, partition, offset]| {
+    let entries = parse_lines(path, &text, |[topic, partition, offset]| {
         // Successive entries of a topic share its name.
         if *shared_topic != *topic {
             shared_topic = topic.into();
@@ -78,14 +80,14 @@ pub(crate) fn render(lines: impl ExactSizeIterator<Item = impl Display>) -> Stri
     text
 }
 
-/// Reads the entries, which have `N` fields each. A file with fewer or more entries than its header
-/// states is rejected as damaged.
+/// Parses the `text` of a file, whose entries have `N` fields each. A file with fewer or more
+/// entries than its header states is rejected as damaged.
 pub(crate) fn parse_lines<const N: usize, T>(
     path: &Path,
+    text: &str,
     mut parse: impl FnMut([&str; N]) -> Option<T>,
 ) -> Result<Vec<T>> {
     let damaged = |what: &str| StorageError::corrupt(path, what);
-    let text = read_text(path)?.unwrap_or_default();
     let mut lines = text.lines();
 
     // A missing or empty file has no entries.

@@ -25,6 +25,7 @@ use crate::checkpoints;
 use crate::disk::Durability;
 use crate::error::{Result, StorageError};
 use crate::partition_dir::PartitionDir;
+use crate::reads::read_text;
 
 pub const FILE_NAME: &str = "leader-epoch-checkpoint";
 
@@ -58,13 +59,23 @@ impl EpochCache {
     /// Reads the file. A missing file has no entries; a damaged one is an error.
     pub fn load(partition_dir: Arc<PartitionDir>) -> Result<Self> {
         let mut cache = Self::empty(partition_dir);
+        let path = cache.path();
+        let text = read_text(&path)?.unwrap_or_default();
         let parse = |[epoch, offset]: [&str; 2]| Some((epoch.parse().ok()?, offset.parse().ok()?));
-        let lines: Vec<(i32, i64)> = checkpoints::parse_lines(&cache.path(), parse)?;
+        let lines: Vec<(i32, i64)> = checkpoints::parse_lines(&path, &text, parse)?;
 
-        // An epoch reset removes the earlier entries, so decreasing epochs can only be damage.
-        // `insert` would treat them as a reset.
+        // The last offset may have lost digits. If it is in remote storage, no batch can show that.
+        if !lines.is_empty() && !text.ends_with('\n') {
+            return Err(StorageError::corrupt(&path, "its last line is incomplete"));
+        }
+
+        // A new entry removes the conflicting ones before the file is written, so a decrease can
+        // only be damage. `insert` would drop the intact entries.
         if !lines.is_sorted_by_key(|(epoch, _)| *epoch) {
-            return Err(StorageError::corrupt(&cache.path(), "its epochs decrease"));
+            return Err(StorageError::corrupt(&path, "its epochs decrease"));
+        }
+        if !lines.is_sorted_by_key(|(_, offset)| *offset) {
+            return Err(StorageError::corrupt(&path, "its offsets decrease"));
         }
 
         for (epoch, start_offset) in lines {
@@ -402,6 +413,25 @@ mod tests {
         let text = std::fs::read_to_string(dir.path().join(FILE_NAME)).unwrap();
         assert_eq!(text, "0\n3\n0 0\n2 10\n5 20\n");
         assert_eq!(pairs(&cache(dir.path())), [(0, 0), (2, 10), (5, 20)]);
+    }
+
+    #[test]
+    fn a_file_that_no_broker_can_have_written_is_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        for (text, is_valid) in [
+            ("0\n3\n0 0\n1 37\n7 1476\n", true),
+            // Before release 2.1, an epoch without records kept its entry.
+            ("0\n3\n0 0\n1 37\n7 37\n", true),
+            ("0\n3\n0 0\n1 37\n7 147", false),
+            ("0\n3\n0 0\n1 37\n7 0014\n", false),
+            ("0\n3\n0 0\n9 37\n7 1476\n", false),
+        ] {
+            std::fs::write(dir.path().join(FILE_NAME), text).unwrap();
+            let disk = Arc::new(Disk::new(dir.path()));
+
+            let loaded = EpochCache::load(PartitionDir::new(disk, dir.path()));
+            assert_eq!(loaded.is_ok(), is_valid, "{text:?}");
+        }
     }
 
     #[test]
