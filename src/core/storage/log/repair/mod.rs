@@ -711,9 +711,8 @@ impl Rewrite<'_> {
                 self.mark_undecided_from(base, oldest_open_offset);
             }
             replace_txn_index(segment, aborts, &producers, reasons)?;
-            let snapshot_path = log.dir.file(FileKind::Snapshot, base);
-            if reasons.is_state_outdated && snapshot_path.exists() {
-                log.disk().replace(&snapshot_path, &snapshot_at_base)?;
+            if reasons.is_state_outdated {
+                self.correct_snapshot(base, &snapshot_at_base)?;
             }
 
             // The log may have rolled during the replay, so load the segment list again.
@@ -726,6 +725,19 @@ impl Rewrite<'_> {
             };
             base = next.base_offset();
         }
+    }
+
+    /// Replaces the producer snapshot at `offset` if it exists and differs from `replayed`.
+    ///
+    /// Most are unchanged. Two syncs for each of them, for each repaired segment, would delay the
+    /// appends, and the repair of many segments would not keep up with a growing log.
+    fn correct_snapshot(&self, offset: i64, replayed: &[u8]) -> Result<()> {
+        let path = self.log.dir.file(FileKind::Snapshot, offset);
+        let is_correct = std::fs::read(&path).is_ok_and(|stored| stored == replayed);
+        if !is_correct && path.exists() {
+            self.log.disk().replace(&path, replayed)?;
+        }
+        Ok(())
     }
 
     /// Replays a segment from `position` to its current end, and returns the position of that end.

@@ -2,6 +2,7 @@
 //! batches.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use campaign_size::campaign_size;
@@ -389,6 +390,29 @@ fn a_transaction_index_that_changes_while_the_process_runs_is_not_used() {
         ));
         assert_eq!(bench.log.segments_to_repair().len(), 1);
     }
+}
+
+#[test]
+fn a_repair_replaces_only_the_snapshots_that_it_changes() {
+    let bench = Bench::new(small());
+    for sequence in 0..60 {
+        data(&bench, 7, 0, sequence, &["0123456789"], false).unwrap();
+    }
+    let snapshots = files(bench.dir.path(), ".snapshot");
+    assert!(snapshots.len() > 2);
+    change_file(&snapshots[1], Vec::clear);
+    let inodes = || snapshots.iter().map(|path| path.metadata().unwrap().ino());
+    let before: Vec<_> = inodes().collect();
+
+    mutate(&bench, 0, |bytes| bytes[70] ^= 1);
+    bench.log.rescan(0).unwrap();
+    bench.log.record_skipped_damage();
+    drop_damage(&bench.log, 0..1).unwrap();
+
+    let replaced = (0..)
+        .zip(inodes())
+        .filter(|(i, inode)| before[*i] != *inode);
+    assert_eq!(Vec::from_iter(replaced.map(|(i, _)| i)), [1]);
 }
 
 #[test]
