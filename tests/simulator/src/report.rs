@@ -18,7 +18,7 @@ use std::io::{self, Write as _};
 use std::panic::PanicHookInfo;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -105,7 +105,15 @@ pub fn start(output: Output) {
     OUTPUT.get_or_init(|| output);
 
     std::panic::set_hook(Box::new(report_panic));
-    std::thread::spawn(watch_for_standstill);
+
+    // A starting thread holds a lock of the standard library. If a simulated thread had to wait for
+    // that lock, the real futex call of this thread would never wake it.
+    let (running, is_running) = mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        drop(running);
+        watch_for_standstill();
+    });
+    let _ = is_running.recv();
 }
 
 /// Ends the run after a panic, which is a finding if a simulated thread has caused it.
