@@ -17,7 +17,7 @@ use super::read::retry_if_deleted;
 use crate::batch::control::EndTxn;
 use crate::batch::header::NO_LEADER_EPOCH;
 use crate::batch::{self, AnyBatch, BatchError, Codec};
-use crate::batch_iter::{BatchIter, HEADER_CHUNK_BYTES, PositionedBatch};
+use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES, PositionedBatch};
 use crate::error::{Result, StorageError};
 use crate::producer_state::Marker;
 use crate::reads::Blocking;
@@ -26,6 +26,9 @@ use crate::segment::{Segment, index_of};
 /// Bytes of a large batch that are read first, together with its header. With `LogAppendTime`, all
 /// records have the same timestamp, so the first one is the result.
 const FRONT_BYTES: usize = HEADER_CHUNK_BYTES;
+/// Number of batches after which a search needs a thread that may block. The time index has only
+/// one entry for any number of batches that do not raise the maximum timestamp.
+const NON_BLOCKING_BATCHES_MAX: usize = 256;
 
 /// Offset and timestamp of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,17 +201,23 @@ impl Log {
         log_start: i64,
         blocking: Blocking,
     ) -> Result<Option<FoundTimestamp>> {
-        let last_older = last_older_offset(segment, timestamp, blocking)?;
+        let damaged_ranges = self.damage.ranges();
+        let last_older = last_older_offset(segment, timestamp, &damaged_ranges, blocking)?;
 
         let file = segment.open_log_with(blocking)?;
-        let damaged_ranges = self.damage.ranges();
         // `batches_after` takes an exclusive bound, so `log_start - 1` includes the log start
         // offset.
         let from = last_older.max(log_start - 1);
         let end = segment.size_bytes();
         let mut walk = segment.batches_after(&file, from, end, &damaged_ranges, blocking)?;
 
+        let mut batch_count = 0;
         while let Some(positioned) = walk.next_header() {
+            batch_count += 1;
+            if batch_count > NON_BLOCKING_BATCHES_MAX {
+                blocking.check()?;
+            }
+
             let positioned = positioned.map_err(|error| segment.walk_failed(error))?;
             if positioned.batch.max_timestamp() < timestamp
                 || positioned.batch.last_offset() < log_start
@@ -233,24 +242,25 @@ impl Log {
 }
 
 /// Returns the offset at which the time index lets a search for `timestamp` start.
-fn last_older_offset(segment: &Segment, timestamp: i64, blocking: Blocking) -> Result<i64> {
+fn last_older_offset(
+    segment: &Segment,
+    timestamp: i64,
+    damaged_ranges: &[DamagedRange],
+    blocking: Blocking,
+) -> Result<i64> {
     // An entry below `timestamp` shows that all batches up to its offset are older. An entry with
-    // exactly `timestamp` may refer to the batch to return.
+    // exactly `timestamp` may refer to the batch to return. The next entry proves nothing about the
+    // batches before it, because an index that has lost its end continues with a gap.
     let lookup = segment
         .time_index()
         .split_at(blocking, |entry| entry.timestamp < timestamp);
     let entries = segment.entries_or_empty_if_truncated(lookup, blocking)?;
-    let floor = entries
-        .before
-        .map_or(segment.base_offset(), |entry| entry.offset);
 
-    // The time index gets an entry whenever the offset index does and the maximum timestamp has
-    // risen. So no batch is newer than the one at `floor`, up to the last offset index entry before
-    // the next time entry. The caller finds that entry by looking up `next.offset - 1`. This saves
-    // reading thousands of batches with the same timestamp.
-    match entries.after {
-        Some(next) => Ok(floor.max(next.offset - 1)),
-        None => Ok(floor),
+    match entries.before {
+        Some(entry) if segment.check_time_entry(entry, damaged_ranges, blocking)? => {
+            Ok(entry.offset)
+        }
+        _ => Ok(segment.base_offset()),
     }
 }
 

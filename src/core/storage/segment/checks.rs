@@ -8,8 +8,8 @@
 //! The file has three parts:
 //!
 //! 1. Reporting: `report_damaged_index` requests the repair of a wrong or missing index.
-//! 2. Wrong indexes: the checks of an offset index entry, of the length of an index, and of the
-//!    maximum timestamp.
+//! 2. Wrong indexes: the checks of an index entry, of the length of an index, and of the maximum
+//!    timestamp.
 //! 3. Lost data: files that another process has removed, batches that are missing at the end of the
 //!    log file, and *placeholders*. A placeholder is an empty segment that stands for removed
 //!    segments. It takes its modification time from another segment, for time-based retention.
@@ -22,7 +22,7 @@ use std::sync::atomic::Ordering;
 use super::integrity::Integrity;
 use super::{OFFSET_SPAN_MAX, Segment};
 use crate::batch::AnyBatch;
-use crate::batch_iter::BatchIter;
+use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::error::{Result, StorageError};
 use crate::index_file::{Entry, Split};
 use crate::offset_index::OffsetPosition;
@@ -79,6 +79,28 @@ impl Segment {
             AnyBatch::Legacy(_) => self.base_offset.saturating_add(OFFSET_SPAN_MAX),
         };
         Ok((self.base_offset..=offset_max).contains(&positioned.first_offset()))
+    }
+
+    /// Returns whether a time index entry has the maximum timestamp of the batch at its offset.
+    /// Otherwise, requests a new index. The entries of an index that is already checked are all
+    /// valid.
+    pub(crate) fn check_time_entry(
+        &self,
+        entry: TimestampOffset,
+        damaged_ranges: &[DamagedRange],
+        blocking: Blocking,
+    ) -> Result<bool> {
+        if !self.integrity.has_unchecked_index() {
+            return Ok(true);
+        }
+
+        let found = self.find(entry.offset, self.size_bytes(), damaged_ranges, blocking)?;
+        let is_valid = found.is_some_and(|found| found.batch.max_timestamp() == entry.timestamp);
+        // A correct entry can refer to a damaged batch.
+        if !is_valid && damaged_ranges.is_empty() {
+            self.report_damaged_index();
+        }
+        Ok(is_valid)
     }
 
     /// Passes on the result of an index lookup. If the index is truncated, requests a new one and

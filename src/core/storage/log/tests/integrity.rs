@@ -3,6 +3,7 @@
 use super::damage::{read_up_to_damage, written};
 use super::*;
 use crate::batch::BatchHeader;
+use crate::time_index;
 
 /// Closes the log cleanly, changes one of its files, and opens the log again.
 pub(super) fn restart_with_damage(
@@ -203,6 +204,41 @@ fn a_damaged_time_index_does_not_expire_its_segment() {
 
         assert_eq!(bench.log.apply_retention(newest_ms + 100).unwrap(), 0);
         assert_eq!(bench.log.apply_retention(newest_ms + 101).unwrap(), 1);
+    }
+}
+
+/// Cuts a time index at each length, and changes each of its bytes. The log then continues.
+#[test]
+fn a_damaged_time_index_makes_no_search_skip_a_record() {
+    const BATCHES: i64 = 6;
+    let index_bytes = (BATCHES as usize - 1) * time_index::ENTRY_BYTES;
+    let timestamp_of = |offset: i64| (offset + 1) * 1000;
+
+    let check = |change: &dyn Fn(&mut Vec<u8>)| {
+        let mut bench = Bench::new(LogConfig {
+            index_interval_bytes: 1,
+            ..LogConfig::default()
+        });
+        for offset in 0..BATCHES {
+            bench.append(timestamp_of(offset), &["before"]);
+        }
+        restart_with_damage(&mut bench, 0, "timeindex", change);
+
+        let end_offset = 2 * BATCHES;
+        for offset in BATCHES..end_offset {
+            bench.append(timestamp_of(offset), &["after"]);
+        }
+        for offset in 0..end_offset {
+            let found = bench
+                .log
+                .offset_for_timestamp(timestamp_of(offset), Blocking::Allowed);
+            assert_eq!(found.unwrap().map(|found| found.offset), Some(offset));
+        }
+    };
+
+    for position in 0..index_bytes {
+        check(&|index| index.truncate(position));
+        check(&|index| index[position] ^= 4);
     }
 }
 
