@@ -237,12 +237,12 @@ mod tests {
     use crate::dirs::tests::{Node, TOPIC_ID};
     use crate::tests::faults;
 
-    #[test]
-    fn an_unfinished_move_creates_no_empty_log_while_the_old_directory_is_offline() {
+    /// Returns a node whose first directory fails during its load once the flag is set.
+    fn node_with_fragile_dir(dirs: usize) -> (Node, Arc<AtomicBool>) {
         let is_broken = Arc::new(AtomicBool::new(false));
         let fails = Arc::clone(&is_broken);
         let node = Node::with_faults(
-            2,
+            dirs,
             faults(move |_, path| {
                 if path.ends_with("dir0/.kafka_cleanshutdown") && fails.load(Ordering::SeqCst) {
                     return Err(nix::errno::Errno::EIO.into());
@@ -250,7 +250,12 @@ mod tests {
                 Ok(())
             }),
         );
+        (node, is_broken)
+    }
 
+    #[test]
+    fn an_unfinished_move_creates_no_empty_log_while_the_old_directory_is_offline() {
+        let (node, is_broken) = node_with_fragile_dir(2);
         let dirs = node.start();
         let [old_dir, new_dir] = [0, 1].map(|n| dirs.dirs()[n].id());
         let partition = TopicPartition::new("t", 0);
@@ -268,6 +273,27 @@ mod tests {
             assert!(matches!(created, Err(StorageError::Offline(_))));
             dirs.deferred_io().run_unlinks(dirs.dirs()[1].disk(), 0);
         }
+    }
+
+    #[test]
+    fn the_copy_of_a_stray_log_is_deleted_although_another_directory_is_offline() {
+        let (node, is_broken) = node_with_fragile_dir(3);
+        let dirs = node.start();
+        let [old_dir, new_dir] = [1, 2].map(|n| dirs.dirs()[n].id());
+        let partition = TopicPartition::new("t", 0);
+        let deleted_topic = Uuid::from_u128(99);
+        let log = dirs
+            .create_log(&partition, deleted_topic, Some(old_dir), Arc::default(), 0)
+            .unwrap();
+        let copy = dirs.create_future(&log, new_dir, 0).unwrap().path();
+        drop((log, dirs));
+
+        is_broken.store(true, Ordering::SeqCst);
+        let dirs = node.start_available();
+        dirs.deferred_io().run_unlinks(dirs.dirs()[2].disk(), 0);
+
+        assert!(dirs.dirs()[0].is_offline());
+        assert!(!copy.exists());
     }
 
     /// Simulates a crash after each step of a move.

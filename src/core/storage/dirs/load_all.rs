@@ -65,15 +65,29 @@ impl LogDirs {
     /// disk error goes offline. This is an error only if it is needed, or if no directory is left.
     pub fn load_all(&self, options: &LoadOptions<'_>) -> Result<()> {
         let failure = Mutex::new(None);
-        let load = |dir: &Arc<LogDir>| match self.load_dir(dir, options) {
-            Err(error) if dir.can_go_offline_after(&error) => {
-                dir.disk().go_offline(&error);
-                *failure.lock() = Some(error);
-                Ok(())
+        let handle_failure = |dir: &LogDir, error: StorageError| {
+            if !dir.can_go_offline_after(&error) {
+                return Err(error);
             }
-            loaded => loaded,
+            dir.disk().go_offline(&error);
+            *failure.lock() = Some(error);
+            Ok(())
         };
-        in_parallel(&self.dirs, self.dirs.len(), load)?;
+
+        // All directories are prepared first. An interrupted move looks for its original log in the
+        // other directories, and loading may rename that log.
+        let mut prepared = Vec::new();
+        for dir in self.dirs.iter().filter(|dir| !dir.is_offline()) {
+            match self.prepare_partition_dirs(dir, options) {
+                Ok(partitions) => prepared.push((dir, partitions)),
+                Err(error) => handle_failure(dir, error)?,
+            }
+        }
+
+        in_parallel(&prepared, self.dirs.len(), |(dir, partitions)| {
+            self.load_dir(dir, partitions, options)
+                .or_else(|error| handle_failure(dir, error))
+        })?;
         self.discard_unfinished_copies(options.now_ms);
 
         match failure.into_inner() {
@@ -82,12 +96,12 @@ impl LogDirs {
         }
     }
 
-    fn load_dir(&self, dir: &Arc<LogDir>, options: &LoadOptions<'_>) -> Result<()> {
-        if dir.is_offline() {
-            return Ok(());
-        }
-
-        let partitions = self.prepare_partition_dirs(dir, options)?;
+    fn load_dir(
+        &self,
+        dir: &Arc<LogDir>,
+        partitions: &[(TopicPartition, PathBuf)],
+        options: &LoadOptions<'_>,
+    ) -> Result<()> {
         let stored = DirCheckpoints::read(dir)?;
         if !stored.clean_shutdown && !partitions.is_empty() {
             tracing::info!(
@@ -102,7 +116,7 @@ impl LogDirs {
         // Fill the cached list of the quarantine, which keeps the segment files that were taken
         // from logs.
         dir.disk().list_quarantine();
-        in_parallel(&partitions, options.threads_per_dir, |(partition, path)| {
+        in_parallel(partitions, options.threads_per_dir, |(partition, path)| {
             self.load_partition(dir, partition, path, stored.of(partition), options)
         })?;
         self.check_segment_counts(dir);
