@@ -41,6 +41,17 @@ fn a_closed_log_keeps_its_records() {
 }
 
 #[test]
+fn a_closed_log_gets_no_new_segment() {
+    let (bench, _) = written();
+    bench.append(0, &["the active segment is not empty"]);
+    bench.log.close().unwrap();
+    let segments = files(bench.dir.path(), ".log");
+
+    bench.log.roll_now(0).unwrap();
+    assert_eq!(files(bench.dir.path(), ".log"), segments);
+}
+
+#[test]
 fn damage_is_forgotten_with_the_records_around_it() {
     for between_segments in [false, true] {
         for beside in [-3, -2, -1, 0, 1, 2, 3] {
