@@ -100,6 +100,8 @@ pub struct History {
     remounted_at: BTreeMap<i32, Duration>,
     /// The highest log start offset of each partition in a Fetch response.
     log_starts: BTreeMap<TopicIdPartition, i64>,
+    /// The highest log start offset that each node has sent in a Fetch request for a partition.
+    follower_log_starts: BTreeMap<(i32, TopicIdPartition), i64>,
 }
 
 impl Index<EntryId> for History {
@@ -205,6 +207,10 @@ impl History {
         for fetched in fetches.filter(|it| it.response.log_start_offset < i64::MAX) {
             let start = self.log_starts.entry(fetched.id).or_default();
             *start = fetched.response.log_start_offset.max(*start);
+
+            let replica = (fetched.replica_id, fetched.id);
+            let start = self.follower_log_starts.entry(replica).or_default();
+            *start = fetched.requested.log_start_offset.max(*start);
         }
     }
 
@@ -331,8 +337,13 @@ impl History {
     pub fn log_start_max(&self, world: &World<'_>, log: &Log) -> i64 {
         // A replica moves the start of its first leader epoch with its log start offset, before any
         // response shows it. On a full disk, only the responses do.
-        let fetched = log.partition_id().and_then(|id| self.log_starts.get(&id));
-        let highest = first_epoch_start(world, log).max(fetched.copied());
+        let id = log.partition_id();
+        let fetched = id.and_then(|id| self.log_starts.get(&id));
+        // A deposed leader may have served no fetch since then, and its truncation can remove all
+        // leader epochs. Its own fetch before that truncation shows the offset.
+        let requested = id.and_then(|id| self.follower_log_starts.get(&(log.node, id)));
+
+        let highest = first_epoch_start(world, log).max(fetched.max(requested).copied());
         highest.unwrap_or(0)
     }
 
