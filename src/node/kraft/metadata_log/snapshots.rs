@@ -255,7 +255,8 @@ impl Snapshots {
                 .map_err(io_error(&self.dir))?;
 
             total_bytes = total_bytes.saturating_sub(file_size(oldest));
-            remove(oldest)?;
+            // Without a rename to `.deleted`, the next check repeats a removal that has failed.
+            fs::remove_file(oldest).map_err(io_error(oldest))?;
             keep_from = Some(next.end_offset);
         }
 
@@ -308,14 +309,6 @@ fn write(image: &Image, path: &Path, head: &Head, meters: &RaftMeters) -> bool {
         }
     }
     written.is_ok()
-}
-
-/// Renames the file before it is deleted, as in Kafka, so that a crash in between leaves no file
-/// with the name of a snapshot.
-fn remove(path: &Path) -> Result<(), MetadataLogError> {
-    let deleted = path.with_added_extension("deleted");
-    fs::rename(path, &deleted).map_err(io_error(path))?;
-    fs::remove_file(&deleted).map_err(io_error(path))
 }
 
 /// Returns the modification time of a file. If it is unknown, the file never counts as old.
@@ -411,6 +404,14 @@ mod tests {
             append(NoOpRecord {}.into(), &mut snapshots);
         }
         assert!(log.snapshots().unwrap().len() > 5);
+
+        // A snapshot whose removal fails must stay in the list. `unlink` fails for a directory.
+        let (_, first) = log.snapshots().unwrap().remove(0);
+        fs::remove_file(&first).unwrap();
+        fs::create_dir(&first).unwrap();
+        assert!(snapshots.try_clean(&log, 0).is_err());
+        assert_eq!(log.snapshots().unwrap()[0].1, first);
+        fs::remove_dir(&first).unwrap();
 
         snapshots.clean(&log, 0);
         let remaining = log.snapshots().unwrap();
