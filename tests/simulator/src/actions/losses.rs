@@ -255,7 +255,8 @@ pub async fn damage_on_all_replicas(cluster: &Cluster) -> Result<()> {
     let down: Vec<_> = brokers.iter().map(|node| node.crash(Crash::Kill)).collect();
     sleep(Duration::from_secs(1)).await;
 
-    // For each partition and offset, the file and the position of the last byte of each copy.
+    // For each partition and offset, the file and the position of the last byte of each copy, and
+    // whether it is below the log start offset of its replica.
     let mut copies: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for path in brokers.iter().flat_map(|node| files(&node.log_dirs)) {
         let partition = path.rsplit('/').nth(1).unwrap_or_default();
@@ -266,18 +267,24 @@ pub async fn damage_on_all_replicas(cluster: &Cluster) -> Result<()> {
         let mut batches: Vec<_> = headers_in(&fs::read(&path)?).flatten().collect();
         // After a crash, a damaged last batch looks like a torn write.
         batches.pop();
+        let log_start = checkpointed_log_start(&path, partition);
         for batch in batches {
             let key = (partition.to_owned(), batch.first_offset());
+            let is_deleted = batch.batch.last_offset() < log_start;
             copies
                 .entry(key)
                 .or_default()
-                .push((path.clone(), batch.end() - 1));
+                .push((path.clone(), batch.end() - 1, is_deleted));
         }
     }
 
     for mut copies in fastrand::choose_multiple(copies.into_values(), 30) {
         fastrand::shuffle(&mut copies);
-        for (path, position) in copies.iter().skip(1) {
+        // The replicas may have checkpointed different log start offsets. The intact copy must be
+        // one that its replica serves, if there is one.
+        copies.sort_by_key(|(_, _, is_deleted)| *is_deleted);
+
+        for (path, position, _) in copies.iter().skip(1) {
             info!("flipped bit at byte {position} in {path}");
             let mut bytes = fs::read(path)?;
             let modified = fs::metadata(path)?.modified()?;
@@ -290,6 +297,21 @@ pub async fn damage_on_all_replicas(cluster: &Cluster) -> Result<()> {
     brokers.into_iter().for_each(sync);
     restart_later(down, 10);
     Ok(())
+}
+
+/// Returns the log start offset with which the replica of a segment will restart, or 0 if the
+/// checkpoint has none.
+fn checkpointed_log_start(segment: &str, partition: &str) -> i64 {
+    let partition_dir = Path::new(segment).with_file_name("");
+    let checkpoint = partition_dir.with_file_name("log-start-offset-checkpoint");
+    let text = fs::read_to_string(checkpoint).unwrap_or_default();
+
+    // An entry consists of the topic, the partition index and the offset.
+    let mut entries = text.lines().filter_map(|line| line.rsplit_once(' '));
+    let entry = entries.find(|(name, _)| name.replace(' ', "-") == partition);
+    entry
+        .and_then(|(_, offset)| offset.parse().ok())
+        .unwrap_or(0)
 }
 
 /// Damages or removes closed segments of a running broker.
