@@ -107,6 +107,40 @@ def test_failure_ends_during_a_backlog(ctx):
     expect(offset(cluster, "t", EARLIEST_LOCAL) < 90, "the backlog is already copied")
 
 
+@pytest.mark.ci
+def test_deletion_is_retried_during_a_backlog(ctx):
+    """A failed deletion is repeated although a further segment is always due for a copy."""
+    cluster, proxy = behind_proxy(ctx)
+    cluster.create("t", [1], **TIERED, segment_ms=1)
+    write_segments(cluster, "t", ["deleted"])
+
+    def write_segment():
+        time.sleep(0.002)
+        cluster.write("t", "backlog")
+
+    proxy.fault = lambda method, path: 403
+    for _ in range(5):
+        write_segment()
+    delete_records(cluster, "t", 1)
+
+    copy_started = threading.Event()
+    has_deleted = threading.Event()
+
+    def keep_backlog(method, path):
+        """Refuses the deletions before the first copy, and adds a segment for each copy."""
+        if method == "DELETE" or "?delete" in path:
+            if not copy_started.is_set():
+                return 403
+            has_deleted.set()
+        elif method == "PUT" and path.endswith(".log"):
+            copy_started.set()
+            write_segment()
+        return None
+
+    proxy.fault = keep_backlog
+    eventually(has_deleted.is_set, "the deletion is repeated", 60)
+
+
 @pytest.mark.parametrize("status", [403, 503])
 def test_outage(ctx, status):
     """While the store rejects requests, the broker restarts, keeps its segments, serves them, and
