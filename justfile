@@ -150,12 +150,13 @@ fuzz seconds="60":
 count *arguments:
     benches/run count "$@"
 
-# Measure Ottla beside Apache Kafka. The arguments are those of benches/run vs_kafka.
+# Measure Ottla beside Apache Kafka. The arguments are those of benches/run steady.
 bench *arguments:
-    benches/run vs_kafka "$@"
+    benches/run steady "$@"
 
 # Run the benchmarks briefly, which finds broken scripts and large regressions.
 bench-smoke:
+    benches/run steady --smoke --out target/bench-smoke
     benches/run vs_kafka --smoke --out target/bench-smoke
     benches/run scale --smoke
     benches/run console --smoke

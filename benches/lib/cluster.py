@@ -11,7 +11,7 @@ import sys
 import time
 from pathlib import Path
 
-from benches.lib.side_by_side import PRODUCTION_SETTINGS, BenchBroker, Unfinished
+from benches.lib.side_by_side import KINDS, PRODUCTION_SETTINGS, BenchBroker, Unfinished
 from compat.lib import toolchains
 from compat.lib.cluster.base import BROKER, COMBINED, Cluster, Node
 from compat.lib.cluster.broker import BASE_PROPERTIES
@@ -20,6 +20,8 @@ from compat.lib.ports import free_ports
 # The time limit of wait_until().
 SETTLE_S = 120
 VOTERS = 3
+# The kind of a cluster in which the nodes with odd ids are Ottla, and the others Apache Kafka.
+MIXED_KIND = "mixed"
 REPLICATED = {
     "min.insync.replicas": 2,
     "offsets.topic.replication.factor": 3,
@@ -54,7 +56,7 @@ class BenchCluster(Cluster):
     node_class = BenchNode
     heap = "-Xmx512m"
 
-    def __init__(self, kind, directory, tools, settings=None, nodes=VOTERS):
+    def __init__(self, kind, directory, tools, settings=None, nodes=VOTERS, heap_mb=None):
         super().__init__(
             kind,
             directory,
@@ -66,10 +68,12 @@ class BenchCluster(Cluster):
             self.settings["listener.security.protocol.map"] += ",SSL:SSL"
 
         for node_id in range(1, nodes + 1):
+            node_kind = KINDS[node_id % 2] if kind == MIXED_KIND else kind
             if node_id <= VOTERS:
-                self.add_voter(COMBINED, node_id)
+                node = self.add_voter(COMBINED, node_id, node_kind)
             else:
-                self.add(BROKER, node_id)
+                node = self.add(BROKER, node_id, node_kind)
+            node.heap_mb = heap_mb or node.heap_mb
 
         try:
             self.start()
@@ -94,13 +98,13 @@ class BenchCluster(Cluster):
         first = partition % len(ids)
         return ids[first:] + ids[:first]
 
-    def create_topic(self, name, partitions, replication_factor=3):
+    def create_topic(self, name, partitions, replication_factor=3, configs=None):
         from confluent_kafka.admin import NewTopic
 
         replicas = [
             self.assignment(partition)[:replication_factor] for partition in range(partitions)
         ]
-        topic = NewTopic(name, partitions, replica_assignment=replicas)
+        topic = NewTopic(name, partitions, replica_assignment=replicas, config=configs or {})
         self.admin.create_topics([topic])[name].result()
 
     def reassign(self, topic, partition, replicas):

@@ -10,13 +10,16 @@ title under which a result table shows them.
 import json
 import os
 import re
+import shutil
 import statistics
 import subprocess
 import sys
 import time
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
 
+from compat.lib.build import once, run
 from compat.lib.cluster.broker import Broker
 from compat.lib.paths import KAFKA_HOME, LIB, ROOT, TARGET
 
@@ -28,6 +31,18 @@ PRODUCTION_SETTINGS = {
     "broker.heartbeat.interval.ms": "2000",
     "log.cleaner.dedupe.buffer.size": str(128 << 20),
 }
+# From the section "Java Version" of Apache Kafka's documentation.
+NEWEST_JDK = 25
+RECOMMENDED_JVM_OPTIONS = (
+    "-XX:MetaspaceSize=96m",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:G1HeapRegionSize=16M",
+    "-XX:MinMetaspaceFreeRatio=50",
+    "-XX:MaxMetaspaceFreeRatio=80",
+    "-XX:+ExplicitGCInvokesConcurrent",
+)
 
 
 class Unfinished(SystemExit):
@@ -48,9 +63,12 @@ def optional_for_kafka(kind, name):
 
 
 class BenchBroker(Broker):
-    """A broker with production settings. Apache Kafka has the JVM flags of its own start script.
-    Both log at their default level.
+    """A broker with production settings. Apache Kafka has the JDK and the JVM options that its
+    documentation recommends. Both log at their default level.
     """
+
+    # The default of Apache Kafka's start script.
+    heap_mb = 1024
 
     # In a smoke test, which is a short run, Apache Kafka has the low-CPU JVM flags of the tests in
     # compat/. The optimizing compiler would otherwise use half of its CPU time.
@@ -105,14 +123,10 @@ class BenchBroker(Broker):
 
         log4j = KAFKA_HOME / "config" / "log4j2.properties"
         return [
-            "java",
-            "-Xmx1g",
-            "-Xms1g",
-            "-server",
-            "-XX:+UseG1GC",
-            "-XX:MaxGCPauseMillis=20",
-            "-XX:InitiatingHeapOccupancyPercent=35",
-            "-XX:+ExplicitGCInvokesConcurrent",
+            newest_java(),
+            f"-Xmx{self.heap_mb}m",
+            f"-Xms{self.heap_mb}m",
+            *RECOMMENDED_JVM_OPTIONS,
             "-Djava.awt.headless=true",
             "-Dkafka.loglevel=INFO",
             f"-Dlog4j2.configurationFile={log4j}",
@@ -121,6 +135,23 @@ class BenchBroker(Broker):
             "kafka.Kafka",
             str(self.properties_path),
         ]
+
+
+@cache
+def newest_java():
+    """Returns the `java` of the newest JDK that Apache Kafka supports. Installs it from conda-forge
+    unless the system has it.
+    """
+    if installed := sorted(Path("/usr/lib/jvm").glob(f"*-{NEWEST_JDK}-*/bin/java")):
+        return str(installed[0])
+
+    if not shutil.which("micromamba"):
+        raise SystemExit(f"the benchmarks need a JDK {NEWEST_JDK} in /usr/lib/jvm, or micromamba")
+    home = TARGET / f"jdk-{NEWEST_JDK}"
+    package = f"openjdk={NEWEST_JDK}"
+    install = ["micromamba", "create", "-y", "-p", home, "-c", "conda-forge", package]
+    once(home.name, [], lambda: run(install))
+    return str(home / "bin" / "java")
 
 
 def process_cpu_s(pid):
@@ -139,6 +170,8 @@ def build(*packages, with_kafka=True):
     """
     if with_kafka:
         subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
+        # The installation must not count as the startup time of a broker.
+        newest_java()
 
     if "OTTLA_BIN" not in os.environ:
         # The packages and the documented figures use fat LTO.
