@@ -244,7 +244,7 @@ def start_tiered_broker(stack, work_dir):
     store_dir = work_dir / "store"
     (port,) = free_ports(1)
     store_dir.mkdir()
-    (store_dir / "latency_s").write_text("0")
+    (store_dir / "network.json").write_text("{}")
     store = subprocess.Popen(
         [sys.executable, ROOT / "benches/lib/object_store.py", store_dir, str(port)]
     )

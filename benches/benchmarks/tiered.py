@@ -14,6 +14,8 @@ The rows of the result table:
                       16 at a time, and discards them. The floor, which is the same work without a
                       broker, downloads them in one thread, computes checksums and sends the bytes
                       (benches/driver/src/floor/download.rs).
+    link of 100 MB/s  The same consumer, with 50 ms to the first byte and 25 MB/s for each
+                      connection. The column "floor" is curl.
     first record      Round trips to the store for a record in the middle of a segment, after a
                       restart.
     short readers     Ten consumers that each read 5 MB at different offsets.
@@ -41,12 +43,14 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from urllib.request import urlopen
 
 from benches.lib import plot, report, rows
 from benches.lib.background import beside
 from benches.lib.cluster import run_with_librdkafka, wait_until
+from benches.lib.object_store import Network
 from benches.lib.side_by_side import BenchBroker, Figures, build, cpu, drive, driver_command
 from compat.lib import minio_server
 from compat.lib.paths import ROOT, TARGET
@@ -63,6 +67,8 @@ RANGE_BYTES = 4 << 20
 LATENCY_S = 0.05
 # Long enough to make the number of round trips independent of the load of the machine.
 LONG_LATENCY_S = 0.4
+# Like a cloud service. One connection gets much less than the link, so a reader needs several.
+CLOUD = Network(LATENCY_S, connection_bytes_per_s=25e6, link_bytes_per_s=100e6)
 READERS = 100
 STORES = ("MinIO", "emulator")
 
@@ -80,6 +86,7 @@ ROWS = {
     "beside an upload": (P99,),
     "cold read": (THROUGHPUT, rows.Figure("cpu", rows.CPU, rows.at_most(1.5, "floor"), name="CPU")),
     "cold read, 50 ms per request": (THROUGHPUT,),
+    "cold read, link of 100 MB/s": (replace(THROUGHPUT, unit="x the link"),),
     "first record": (
         rows.Figure(
             "round_trips", "round trips", rows.at_most(3), name="latency", smoke=rows.NOISY
@@ -103,7 +110,7 @@ class Store:
         self.kind = kind
         self.directory = directory
         directory.mkdir(parents=True)
-        self.set_latency(0)
+        self.set_network(Network())
 
         if kind == "MinIO":
             minio = minio_server.Minio(directory)
@@ -115,11 +122,11 @@ class Store:
             self.address = f"127.0.0.1:{emulator_port}"
         self.url = f"http://{self.address}"
 
-    def set_latency(self, seconds):
-        """Sets the delay of each request to the emulator. MinIO ignores it."""
+    def set_network(self, network):
+        """Sets the delay and the rates of the emulator. MinIO ignores them."""
         # The rename keeps the emulator from reading an incomplete file.
-        (self.directory / "new").write_text(str(seconds))
-        (self.directory / "new").replace(self.directory / "latency_s")
+        (self.directory / "new").write_text(json.dumps(network._asdict()))
+        (self.directory / "new").replace(self.directory / "network.json")
 
     def lower_priority(self):
         pid = str(self.process.pid)
@@ -243,6 +250,8 @@ def measure(bench, segment_count):
 
     if store.kind == "emulator":
         yield "cold read, 50 ms per request", "ottla", measure_cold_read(bench, LATENCY_S)
+        yield "cold read, link of 100 MB/s", "floor", measure_curl_on_link(bench)
+        yield "cold read, link of 100 MB/s", "ottla", measure_read_on_link(bench)
         yield "first record", "ottla", measure_first_record(bench)
     yield "short readers", "ottla", measure_short_readers(bench)
 
@@ -250,7 +259,7 @@ def measure(bench, segment_count):
     yield "many readers", "ottla", measure_many_readers(bench)
     yield "many readers", "floor", beside(bench.broker, store.download_command(passes=3))
 
-    store.set_latency(0)
+    store.set_network(Network())
     bench.fill(SECOND_TOPIC)
     yield "beside an upload", "floor", measure_beside_curl_upload(bench)
     yield "beside an upload", "ottla", measure_beside_upload(bench)
@@ -293,7 +302,7 @@ def measure_download_floor(store):
 
 def measure_cold_read(bench, latency_s):
     bench.restart()
-    bench.store.set_latency(latency_s)
+    bench.store.set_network(Network(latency_s))
 
     curl_s = bench.store.time_download()
     phase = drive("consume", bench.broker, topic=TOPIC, bytes=bench.topic_bytes)["consume"]
@@ -304,6 +313,23 @@ def measure_cold_read(bench, latency_s):
     }
 
 
+def measure_curl_on_link(bench):
+    bench.store.set_network(CLOUD)
+    size_bytes = sum(bench.store.segment_sizes().values())
+    return figures_on_link(size_bytes / bench.store.time_download())
+
+
+def measure_read_on_link(bench):
+    bench.restart()
+    bench.store.set_network(CLOUD)
+    phase = drive("consume", bench.broker, topic=TOPIC, bytes=bench.topic_bytes)["consume"]
+    return figures_on_link(phase["bytes"] / phase["seconds"])
+
+
+def figures_on_link(bytes_per_s):
+    return {"share": bytes_per_s / CLOUD.link_bytes_per_s, "mb_per_s": bytes_per_s / 1e6}
+
+
 def measure_first_record(bench):
     """Derives the number of round trips from the delay that a latency of the store causes."""
     # The topic has about four segments, so this offset is within the second one.
@@ -311,7 +337,7 @@ def measure_first_record(bench):
 
     def time_read(latency_s):
         bench.restart()
-        bench.store.set_latency(latency_s)
+        bench.store.set_network(Network(latency_s))
         return timed(lambda: bench.ottla("consume", TOPIC, "-p", 0, "--from", offset, "-c", 1))
 
     without_latency_s = time_read(0)
@@ -320,7 +346,7 @@ def measure_first_record(bench):
 
 
 def measure_short_readers(bench):
-    bench.store.set_latency(LATENCY_S)
+    bench.store.set_network(Network(LATENCY_S))
     bench.restart()
     options = bench.reader_options(consumers=10, size_bytes=5_000_000)
     read_bytes = drive("consume", bench.broker, **options)["consume"]["bytes"]
@@ -333,7 +359,7 @@ def measure_short_readers(bench):
 
 
 def measure_many_readers(bench):
-    bench.store.set_latency(LATENCY_S)
+    bench.store.set_network(Network(LATENCY_S))
     bench.restart()
     # Together, the consumers read three times the size of the topic.
     options = bench.reader_options(READERS, size_bytes=3 * bench.topic_bytes // READERS)
@@ -369,7 +395,7 @@ def write_segment_metadata(bench, segment_count):
     # Imported late: the package only exists after run_with_librdkafka().
     from confluent_kafka import Producer
 
-    bench.store.set_latency(0)
+    bench.store.set_network(Network())
     bench.ottla("config", "set", f"topic/{METADATA_TOPIC}", "flush.messages=1000000000", "--yes")
 
     producer = Producer({"bootstrap.servers": bench.broker.bootstrap, "log_level": 0})

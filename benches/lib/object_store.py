@@ -1,17 +1,48 @@
-"""A minimal S3 server on files, which adds a latency to each request. It sends with sendfile, so
-that it costs little CPU time.
+"""A minimal S3 server on files, which adds a latency to each request and can limit the rate of
+downloads. It sends with sendfile, so that it costs little CPU time.
 
-Arguments: directory, port. The file `latency_s` in the directory sets the latency. Signatures are
-not checked.
+Arguments: directory, port. The file `network.json` in the directory has the fields of `Network`.
+Signatures are not checked.
 """
 
+import json
 import re
 import sys
+import threading
 import time
 from contextlib import suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import NamedTuple
 from urllib.parse import parse_qs, urlsplit
+
+# The unit in which a download with a limited rate is sent.
+CHUNK_BYTES = 128 << 10
+
+
+class Network(NamedTuple):
+    """The path to the store. Either both rates are limited, or neither."""
+
+    latency_s: float = 0
+    connection_bytes_per_s: float | None = None
+    link_bytes_per_s: float | None = None  # for all connections together
+
+
+class Link:
+    """Transmits one chunk after the other. Time in which it is idle is lost."""
+
+    def __init__(self):
+        self.lock = threading.Lock()
+        self.busy_until_s = 0
+
+    def reserve(self, seconds):
+        """Queues a transmission of this duration, and returns the time of its end."""
+        with self.lock:
+            self.busy_until_s = max(self.busy_until_s, time.monotonic()) + seconds
+            return self.busy_until_s
+
+
+LINK = Link()
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -28,8 +59,10 @@ class Handler(BaseHTTPRequestHandler):
         if not super().parse_request():
             return False
 
-        # Read for each request, so that a benchmark can change the latency while the server runs.
-        time.sleep(float((ROOT / "latency_s").read_text()))
+        # Read for each request, so that a benchmark can change the network while the server runs.
+        self.network = Network(**json.loads((ROOT / "network.json").read_text()))
+        time.sleep(self.network.latency_s)
+
         url = urlsplit(self.path)
         self.file = ROOT / url.path.lstrip("/")
         self.query = parse_qs(url.query, keep_blank_values=True)
@@ -70,7 +103,20 @@ class Handler(BaseHTTPRequestHandler):
         length = last + 1 - first
         self.respond(status, length, **{"Content-Range": f"bytes {first}-{last}/{size}"})
         with self.file.open("rb") as file:
-            self.connection.sendfile(file, first, length)
+            if self.network.link_bytes_per_s:
+                self.send_with_limits(file, first, length)
+            else:
+                self.connection.sendfile(file, first, length)
+
+    def send_with_limits(self, file, first, length):
+        start_s = time.monotonic()
+        for sent_bytes in range(0, length, CHUNK_BYTES):
+            chunk_bytes = min(CHUNK_BYTES, length - sent_bytes)
+            link_end_s = LINK.reserve(chunk_bytes / self.network.link_bytes_per_s)
+            connection_s = (sent_bytes + chunk_bytes) / self.network.connection_bytes_per_s
+
+            time.sleep(max(max(link_end_s, start_s + connection_s) - time.monotonic(), 0))
+            self.connection.sendfile(file, first + sent_bytes, chunk_bytes)
 
     def do_PUT(self):
         self.file.parent.mkdir(parents=True, exist_ok=True)
