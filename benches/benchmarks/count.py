@@ -11,8 +11,9 @@
 Instruction counts reveal regressions of a few percent even on a busy machine. The broker is built
 with the profile `release` and runs with one worker thread, and one client sends one request at a
 time. All instructions of the broker process are counted, but not the kernel's. Runs differ by less
-than one percent, except when a large request arrives in a different number of reads. Workloads that
-exceed the limit are therefore counted again, and the lowest count is used.
+than one percent, except when a large request arrives in a different number of reads, and by up to
+five percent for the fetches that wait. Workloads that exceed the limit are therefore counted again,
+and the lowest count is used.
 
 The counts depend on the compiler and the C library, whose versions are stored with them. Renew the
 file after an upgrade.
@@ -24,9 +25,11 @@ import os
 import shutil
 import subprocess
 import tempfile
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
+from benches.lib import wide
 from benches.lib.counted import CountedBroker, require_valgrind
 from benches.lib.side_by_side import build, drive
 from compat.lib.paths import ROOT, TARGET
@@ -61,6 +64,68 @@ class Work:
         done = drive(self.command, broker, topic=self.topic, **size, **self.options)
         return done[self.command]["operations"]
 
+    def count(self, broker):
+        """Returns the instructions per request, and the file with their profile."""
+        # The first requests create the topic, open files and grow buffers.
+        self.drive(broker, self.requests // 10)
+
+        broker.discard_instructions()
+        operations = self.drive(broker, self.requests)
+        instructions, path = broker.instructions()
+        return instructions / operations, path
+
+
+@dataclass
+class KeyedProduce:
+    """Requests with one record for each of `batches` partitions."""
+
+    name: str
+    topic: str
+    requests: int
+    partitions: int
+    batches: int
+
+    def count(self, broker):
+        with closing(wide.Client(broker, self.topic, self.partitions)) as client:
+            client.produce(self.partitions)
+
+            broker.discard_instructions()
+            for _ in range(self.requests):
+                client.produce(self.batches)
+            instructions, path = broker.instructions()
+        return instructions / self.requests, path
+
+
+@dataclass
+class WideFetch:
+    """Incremental fetches that each wait for one new batch.
+
+    The profile includes the requests of the producer. The count does not, except for what the
+    fetch adds to their cost.
+    """
+
+    name: str
+    topic: str
+    requests: int
+    partitions: int
+
+    def count(self, broker):
+        with closing(wide.Client(broker, self.topic, self.partitions)) as client:
+            client.produce(self.partitions)
+
+            broker.discard_instructions()
+            for _ in range(self.requests):
+                client.produce_later()
+            produce_instructions, _ = broker.instructions()
+
+            client.open_session()
+
+            broker.discard_instructions()
+            for _ in range(self.requests):
+                client.fetch_next_batch()
+            instructions, path = broker.instructions()
+        return (instructions - produce_instructions) / self.requests, path
+
 
 def produce(name, topic, requests, batch_records, record_bytes=1024, **options):
     options = {
@@ -85,6 +150,9 @@ WORKS = [
     fetch("fetch of one batch of 100 B", "small", 2000, 200),
     # Fits into the socket buffer. The number of writes for a larger response depends on timing.
     fetch("fetch of 64 KiB", "middle", 2000, 1 << 16),
+    KeyedProduce("keyed produce, 10 batches of 1 KiB", "keyed", 500, partitions=100, batches=10),
+    WideFetch("fetch of one new batch, 10 partitions", "narrow", 1000, partitions=10),
+    WideFetch("fetch of one new batch, 1,000 partitions", "wide", 1000, partitions=1000),
 ]
 
 
@@ -107,13 +175,8 @@ def count(work_dir, keep, only):
                     work.drive(broker, work.requests)
                 continue
 
-            # The first requests create the topic, open files and grow buffers.
-            work.drive(broker, work.requests // 10)
-            broker.discard_instructions()
-            operations = work.drive(broker, work.requests)
-            instructions, path = broker.instructions()
-
-            counted[work.name] = round(instructions / operations)
+            instructions, path = work.count(broker)
+            counted[work.name] = round(instructions)
             if keep:
                 file_name = work.name.replace(" ", "-").replace(",", "")
                 shutil.copy(path, keep / f"{file_name}.callgrind")

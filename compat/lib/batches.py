@@ -81,7 +81,7 @@ def batch(values, producer_id=-1, epoch=-1, sequence=-1, transactional=False, ti
     )
 
 
-def keyed_batch(key, value, timestamp):
+def keyed_batch(key, value, timestamp, producer_id=-1, epoch=-1, sequence=-1):
     """One uncompressed batch with one record that has a key."""
     body = (
         b"\0"  # attributes
@@ -94,9 +94,7 @@ def keyed_batch(key, value, timestamp):
         + varint(0)  # header count
     )
     records = varint(len(body)) + body
-    return with_header(
-        records, count=1, attributes=0, first_timestamp=timestamp, last_timestamp=timestamp
-    )
+    return with_header(records, 1, 0, timestamp, timestamp, producer_id, epoch, sequence)
 
 
 def with_header(
