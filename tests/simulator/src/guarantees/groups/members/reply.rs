@@ -73,8 +73,12 @@ impl<'a> Reply<'a> {
     /// Records the response in the trace of its member, and returns its [`verdict`].
     pub fn close(&self, traffic: &mut Traffic, code: i16) -> Option<ErrorCode> {
         let error = verdict(code);
-        if error.is_some() && self.is_from_leader {
-            let epoch = self.history.leader_epoch;
+
+        // A leader that is elected again still responds from its earlier state until it has applied
+        // the metadata, and only then loads the group. A batch of the new epoch follows that load.
+        let epoch = self.history.leader_epoch;
+        let has_written_in_epoch = self.history.latest().leader_epoch == epoch;
+        if error.is_some() && self.is_from_leader && has_written_in_epoch {
             traffic
                 .first_verdicts
                 .entry(epoch)

@@ -49,7 +49,7 @@ pub struct Trace {
 
 #[derive(Default)]
 pub struct Traffic {
-    /// The time of the coordinator's first verdict in each of its leader epochs.
+    /// The time of the coordinator's first verdict after a write, in each of its leader epochs.
     pub first_verdicts: BTreeMap<i32, Duration>,
     pub traces: BTreeMap<String, Trace>,
     /// The arrivals of the requests that claim or remove each instance id.
