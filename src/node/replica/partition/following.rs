@@ -360,7 +360,8 @@ impl Partition {
             return Ok(None);
         }
 
-        let result = work(&log)?;
+        // Work that fails may still have changed the log.
+        let result = work(&log);
         drop(fetched_changes);
         drop(role);
 
@@ -370,7 +371,7 @@ impl Partition {
             // another disk, which may hang, that task must first be released to other threads.
             self.threads.dir_io.record_woken(log.dir_id());
         }
-        Ok(Some(result))
+        result.map(Some)
     }
 
     /// Whether the append at `position` may sync files, so that it must not run on a runtime
