@@ -98,7 +98,7 @@ class KeyedProduce:
 
 @dataclass
 class WideFetch:
-    """Incremental fetches that each wait for one new batch.
+    """Fetches that each wait for one new batch.
 
     The profile includes the requests of the producer. The count does not, except for what the
     fetch adds to their cost.
@@ -108,6 +108,7 @@ class WideFetch:
     topic: str
     requests: int
     partitions: int
+    uses_session: bool = True
 
     def count(self, broker):
         with closing(wide.Client(broker, self.topic, self.partitions)) as client:
@@ -118,7 +119,7 @@ class WideFetch:
                 client.produce_later()
             produce_instructions, _ = broker.instructions()
 
-            client.open_session()
+            client.start_fetching(self.uses_session)
 
             broker.discard_instructions()
             for _ in range(self.requests):
@@ -153,6 +154,7 @@ WORKS = [
     KeyedProduce("keyed produce, 10 batches of 1 KiB", "keyed", 500, partitions=100, batches=10),
     WideFetch("fetch of one new batch, 10 partitions", "narrow", 1000, partitions=10),
     WideFetch("fetch of one new batch, 1,000 partitions", "wide", 1000, partitions=1000),
+    WideFetch("fetch without a session, 1,000 partitions", "full", 100, 1000, uses_session=False),
 ]
 
 

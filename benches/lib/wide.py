@@ -14,6 +14,8 @@ FETCH_VERSION = 18
 KEY = struct.pack(">q", 1)
 VALUE = bytes(1024)
 NO_SESSION = 0
+# The session epoch of a full fetch that opens no session.
+FINAL_EPOCH = -1
 CREATION_TIMEOUT_S = 120
 
 
@@ -54,13 +56,15 @@ class Client:
             self.end_offsets[result["Index"]] += 1
         return partitions
 
-    def open_session(self):
-        """Sends a full fetch at the end of all partitions."""
+    def start_fetching(self, uses_session):
+        """Sends a full fetch at the end of all partitions. librdkafka uses no session."""
+        if not uses_session:
+            self.session_epoch = FINAL_EPOCH
         self._send_fetch(wait_ms=0)
         self._receive_fetch(expected=[])
 
     def fetch_next_batch(self):
-        """Sends an incremental fetch, and then the record for which it waits."""
+        """Sends a fetch, and then the record for which it waits."""
         self._send_fetch(wait_ms=10_000)
         self._receive_fetch(expected=self.produce_later())
 
@@ -101,8 +105,11 @@ class Client:
         response = self.consumer.receive("Fetch", FETCH_VERSION)
         results = [result for topic in response["Responses"] for result in topic["Partitions"]]
         returned = [result["PartitionIndex"] for result in results if result["Records"]]
-        require(response["SessionId"] != NO_SESSION and returned == expected, "Fetch", response)
+        require(returned == expected, "Fetch", response)
+        if self.session_epoch == FINAL_EPOCH:
+            return
 
+        require(response["SessionId"] != NO_SESSION, "Fetch", response)
         self.session_id = response["SessionId"]
         self.session_epoch += 1
         self.advanced = returned
