@@ -75,7 +75,7 @@ fn pipelined_fetches_wait_one_after_the_other() {
 }
 
 #[test]
-fn the_next_fetch_of_a_session_completes_the_waiting_one() {
+fn a_second_fetch_ends_a_session_that_has_a_waiting_one() {
     in_own_process(|| {
         let node = Node::start();
         let mut first = node.client();
@@ -84,9 +84,11 @@ fn the_next_fetch_of_a_session_completes_the_waiting_one() {
 
         let waiting = first.send(VERSION, &poll(session_id, 1, FOREVER_MS));
         // The request with epoch 2 is rejected until the node has started the fetch with epoch 1.
-        while second.call(VERSION, &poll(session_id, 2, 0)).error_code != 0 {}
+        let mut poll_next = || second.call(VERSION, &poll(session_id, 2, 0)).error_code;
+        while poll_next() == ErrorCode::InvalidFetchSessionEpoch.code() {}
 
+        assert_eq!(poll_next(), ErrorCode::FetchSessionIdNotFound.code());
         let ended = first.receive::<FetchRequest>(VERSION, waiting);
-        assert_eq!(ended.error_code, ErrorCode::InvalidFetchSessionEpoch.code());
+        assert_eq!((ended.error_code, ended.responses.len()), (0, 0));
     });
 }

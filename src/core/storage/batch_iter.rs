@@ -12,6 +12,7 @@
 use std::fs::File;
 use std::io;
 
+use bytes::Bytes;
 use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::batch::{AnyBatch, BatchError, HEADER_BYTES, header};
@@ -439,6 +440,25 @@ pub(crate) fn header_at(
     };
     let positioned = PositionedBatch { batch, position };
     Ok((positioned.end() <= end).then_some(positioned))
+}
+
+/// Like [`header_at`], but reads and returns all bytes from `position` to `end`. The caller limits
+/// that size.
+pub(crate) fn batches_at(
+    file: &File,
+    position: u64,
+    end: u64,
+    blocking: Blocking,
+) -> Result<Option<(PositionedBatch, Bytes)>, BatchIterError> {
+    let mut bytes = vec![0; end.saturating_sub(position) as usize];
+    let filled = repeat_after_eio(|| read_up_to(file, &mut bytes, position, blocking))
+        .map_err(|source| read_failed(position, source))?;
+
+    let batch = match AnyBatch::parse(&bytes) {
+        Ok(batch) if filled == bytes.len() && batch.size_bytes() <= filled => batch,
+        _ => return Ok(None),
+    };
+    Ok(Some((PositionedBatch { batch, position }, bytes.into())))
 }
 
 /// Repeats a read once after EIO, as the iterator does, so that a transient error does not count as

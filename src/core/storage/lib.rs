@@ -54,6 +54,7 @@ pub mod partition_metadata;
 pub mod producer_state;
 pub mod quarantine;
 mod reads;
+mod recent_batches;
 mod segment;
 pub mod time_index;
 pub mod txn_index;
@@ -63,8 +64,8 @@ pub use dirs::LogDirs;
 pub use epoch_cache::EpochStart;
 pub use error::StorageError;
 pub use log::{
-    AbortedRange, AppendError, AppendInfo, FoundTimestamp, Log, LogPrefix, ProducerSummary,
-    ReadBound, ReadError, ReadOptions, ReadResult, SealedSegment,
+    AbortedRange, AppendError, AppendInfo, FoundTimestamp, InMemory, Log, LogPrefix,
+    ProducerSummary, ReadBound, ReadError, ReadOptions, ReadResult, SealedSegment,
 };
 pub use partition_metadata::read as read_topic_id;
 pub use producer_state::{AppendOrigin, TransactionStart, VerificationGuard};

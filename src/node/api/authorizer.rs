@@ -16,6 +16,7 @@
 //! - `Ctx::allows` only logs it at TRACE.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use ottla_base::address::java_text;
@@ -34,6 +35,8 @@ use super::{Ctx, table};
 pub struct Authorizer {
     settings: Arc<AuthorizerSettings>,
     acls: ArcSwap<Acls>,
+    /// Number of updates of `acls`.
+    version: AtomicU64,
     /// The ACLs of the metadata image from which `acls` was built.
     source: Mutex<Option<image::Acls>>,
 }
@@ -68,6 +71,7 @@ impl Authorizer {
         Some(Self {
             settings,
             acls: ArcSwap::from_pointee(no_acls),
+            version: AtomicU64::new(0),
             source: Mutex::new(None),
         })
     }
@@ -99,7 +103,13 @@ impl Authorizer {
         };
 
         self.acls.store(Arc::new(prepared));
+        self.version.fetch_add(1, Ordering::Release);
         *source = Some(image.acls.clone());
+    }
+
+    /// Returns a number that changes after each update of the ACLs.
+    pub fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
     }
 }
 

@@ -40,7 +40,7 @@ pub use manager::{ReplicaManager, startup};
 pub use metrics::topic_metrics::{ReadBy, TrafficCounters, TrafficCounts};
 pub use metrics::traffic_average::TrafficRates;
 pub use partition::isr::FollowerFetch;
-pub use partition::purgatory::{self, NewBatch, PartitionWatcher, WaitingReader};
+pub use partition::purgatory::{self, NewBatch, PartitionVersion, PartitionWatcher};
 pub use partition::verification::{self, TransactionVerifier, VerifyTransaction};
 pub use partition::{
     Acks, FetchPosition, LeaderData, NO_EPOCH, Partition, ReadRequest, StallCause,

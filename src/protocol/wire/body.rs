@@ -11,10 +11,10 @@ pub enum Chunk {
     Bytes(Bytes),
     /// Records that are sent from the segment file with `sendfile`.
     File(FileSlice),
-    /// Newly appended records, which are in a segment file and also still in the buffer of the
-    /// produce request. They are sent from memory if the socket accepts them immediately.
-    /// Otherwise, the buffer must be released, so that a slow consumer does not hold the memory of
-    /// produce requests.
+    /// Newly appended records, which are in a segment file and also in memory, for example in the
+    /// buffer of the produce request. They are sent from memory if the socket accepts them
+    /// immediately. Otherwise, the buffer must be released, so that a slow consumer does not hold
+    /// that memory.
     New(Bytes, FileSlice),
 }
 

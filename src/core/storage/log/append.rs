@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::Log;
 use super::roll::fits_without_roll;
-use super::state::{End, LastBatch, Writer};
+use super::state::{End, Writer};
 use crate::batch::{AnyBatch, BatchError, BatchHeader, TimestampType, ValidBatch, header};
 use crate::config::LogConfig;
 use crate::error::{Result, StorageError};
@@ -368,15 +368,10 @@ impl Log {
 
         // Publish the log end last. A reader that sees the new end must also see the written bytes
         // and the transactions that these batches have opened.
-        let position = segment.size_bytes();
         self.offsets.set_end(End {
             offset: last.next_offset(),
             segment_base: segment.base_offset(),
-            position,
-            last: LastBatch {
-                offset: last.base_offset,
-                position: position - last.size_bytes() as u64,
-            },
+            position: segment.size_bytes(),
         });
         Ok(())
     }

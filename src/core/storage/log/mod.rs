@@ -109,7 +109,7 @@ pub(crate) use deferred_io::DeferredIo;
 pub use epochs::BatchComparison;
 pub use extent::SegmentExtent;
 pub(crate) use producers::LastRecord;
-pub use read::{AbortedRange, ReadBound, ReadError, ReadOptions, ReadResult};
+pub use read::{AbortedRange, InMemory, ReadBound, ReadError, ReadOptions, ReadResult};
 pub use repair::Rewrite;
 pub use retention::DeleteRecordsError;
 pub(crate) use segment_output::Output;

@@ -1,8 +1,11 @@
 //! Reads: maps an offset to the file range that a Fetch response contains.
 //!
-//! No bytes are copied and no lock is taken, except by the checks of old segments (`integrity`). A
-//! read starts with the batch that contains the offset, ends before the limit of the reader, and
-//! stays within one segment. The last batch may be truncated, which clients handle.
+//! No lock is taken, except by the checks of old segments (`integrity`). A read starts with the
+//! batch that contains the offset, ends before the limit of the reader, and stays within one
+//! segment. The last batch may be truncated, which clients handle.
+//!
+//! A read normally copies only the header of its first batch. If the reader permits it, a short
+//! read at the end of the log copies all of its batches with the same system call.
 //!
 //! A *damaged range* consists of offsets whose batches are corrupt or lost. A read ends before such
 //! a range, and fails if it starts in it. To *check* or *verify* batches means to test their
@@ -85,9 +88,11 @@ pub struct ReadOptions<'a> {
     /// Verify the batches even if this process has written or already checked them. For readers
     /// that copy or load the log.
     pub verify: bool,
-    /// An appended batch that the reader has in memory. If it is still the last batch, its header
-    /// is not read again. The log must not have been truncated since the reader received it.
+    /// An appended batch that the reader has in memory. If it is all that the reader may read, the
+    /// file is not read. The log must not have been truncated since the reader received it.
     pub new_batch: Option<&'a ValidBatch>,
+    /// Size up to which recently appended batches are returned as [`InMemory::Copy`].
+    pub copy_bytes_max: usize,
     pub blocking: Blocking,
 }
 
@@ -101,6 +106,7 @@ impl ReadOptions<'_> {
             min_one_batch: true,
             verify: false,
             new_batch: None,
+            copy_bytes_max: 0,
             blocking: Blocking::Allowed,
         }
     }
@@ -114,13 +120,22 @@ pub struct AbortedRange {
     pub first_offset: i64,
 }
 
+/// The content of the file range of a read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InMemory {
+    /// The range is exactly [`ReadOptions::new_batch`].
+    NewBatch(ValidBatch),
+    /// The bytes were read from the file.
+    Copy(Bytes),
+}
+
 /// Result of a read.
 #[derive(Clone, Debug)]
 pub struct ReadResult {
     /// `None` if there is nothing to read or the first batch does not fit.
     pub slice: Option<FileSlice>,
-    /// The batch in `slice`, if it is exactly [`ReadOptions::new_batch`].
-    pub new_batch: Option<ValidBatch>,
+    /// The content of `slice`, if the reader need not read it from the file.
+    pub in_memory: Option<InMemory>,
     /// Batches from remote storage, which are in no file. If they are set, `slice` is `None`.
     pub downloaded: Option<Bytes>,
     /// Base offset of the first batch in `slice`, or the requested offset.
@@ -146,7 +161,7 @@ impl ReadResult {
     pub fn empty() -> Self {
         Self {
             slice: None,
-            new_batch: None,
+            in_memory: None,
             downloaded: None,
             first_offset: -1,
             high_watermark: -1,
@@ -177,6 +192,8 @@ struct ReadSpan {
     first: PositionedBatch,
     /// Position up to which the reader may read, regardless of `max_bytes`.
     end: u64,
+    /// The content of the segment from `first` to `end`. A single batch, or at most `max_bytes`.
+    in_memory: Option<InMemory>,
 }
 
 /// A span, with the segment list to which its index refers.
@@ -304,11 +321,7 @@ impl Log {
         }
 
         result.first_offset = span.first.first_offset();
-        // If the read is exactly the batch that the reader has in memory, it can use that copy.
-        result.new_batch = options
-            .new_batch
-            .filter(|new| new.header.base_offset == result.first_offset && new.size_bytes() == len)
-            .cloned();
+        result.in_memory = span.in_memory;
         // A read stays within one segment, so the reader must learn if it may read a later one.
         result.has_more = segments
             .last()
@@ -477,11 +490,21 @@ fn locate(
             damaged_ranges,
             blocking,
         )?;
-        // Most reads request the last batch of the log, which needs no index lookup.
-        let mut first = last_batch(segment, options, end_position, log_end)?;
-        if first.is_none() {
-            first = segment.find_next_read(offset, end_position, damaged_ranges, blocking)?;
+
+        // Most reads request one of the last batches of the log, which needs no index lookup.
+        if damaged_ranges.is_empty()
+            && let Some((first, in_memory)) = recent_batch(segment, options, end_position)?
+        {
+            return Ok(Some(ReadSpan {
+                index,
+                segment: Arc::clone(segment),
+                first,
+                end: end_position,
+                in_memory,
+            }));
         }
+
+        let first = segment.find_next_read(offset, end_position, damaged_ranges, blocking)?;
         let Some(first) = first else {
             continue;
         };
@@ -499,39 +522,44 @@ fn locate(
             segment: Arc::clone(segment),
             first,
             end: next_damage.map_or(end_position, |position| position.min(end_position)),
+            in_memory: None,
         }));
     }
     Ok(None)
 }
 
-/// Returns the last appended batch if it contains the requested offset and starts before `end`,
-/// without using the index.
-pub(super) fn last_batch(
+/// Returns the batch that starts with the requested offset, if it was appended recently and ends at
+/// or before `end`. Also returns the bytes up to `end`, if that needs no further system call.
+fn recent_batch(
     segment: &Segment,
     options: &ReadOptions<'_>,
     end: u64,
-    log_end: &End,
-) -> Result<Option<PositionedBatch>, StorageError> {
-    let offset = options.offset;
-    let last = log_end.last;
-    let is_active = segment.base_offset() == log_end.segment_base;
-    if !is_active || offset < last.offset || end <= last.position {
-        return Ok(None);
+) -> Result<Option<(PositionedBatch, Option<InMemory>)>, StorageError> {
+    let position = match segment.recent_position(options.offset) {
+        Some(position) if position < end => position,
+        _ => return Ok(None),
+    };
+    let size_bytes = usize::try_from(end - position).unwrap_or(usize::MAX);
+
+    if let Some(new) = options.new_batch
+        && new.header.base_offset == options.offset
+        && new.size_bytes() == size_bytes
+    {
+        let batch = AnyBatch::Current(new.header);
+        let in_memory = InMemory::NewBatch(new.clone());
+        return Ok(Some((PositionedBatch { batch, position }, Some(in_memory))));
     }
 
-    let candidate = match options.new_batch {
-        Some(new) if new.header.base_offset == last.offset => Some(PositionedBatch {
-            batch: AnyBatch::Current(new.header),
-            position: last.position,
-        }),
-        _ => segment.batch_at(last.position, end, options.blocking)?,
+    let found = if size_bytes <= options.copy_bytes_max.min(options.max_bytes) {
+        let copied = segment.copy_batches(position, end, options.blocking)?;
+        copied.map(|(first, bytes)| (first, Some(InMemory::Copy(bytes))))
+    } else {
+        let first = segment.batch_at(position, end, options.blocking)?;
+        first.map(|first| (first, None))
     };
 
-    // After a truncation, a different batch may be at this position, so check its offsets.
-    let is_requested = |positioned: &PositionedBatch| {
-        positioned.first_offset() == last.offset && positioned.batch.last_offset() >= offset
-    };
-    Ok(candidate.filter(is_requested))
+    // After a truncation or damage, a different batch may be at this position.
+    Ok(found.filter(|(first, _)| first.first_offset() == options.offset))
 }
 
 /// Returns the position in a segment up to which a reader with the limit `bound_offset` may read.
@@ -555,6 +583,13 @@ fn bound_position(
     }
     if bound_offset == log_end.offset && segment.base_offset() == log_end.segment_base {
         return Ok(log_end.position);
+    }
+
+    // The high watermark is usually a few batches before the log end.
+    if damaged_ranges.is_empty()
+        && let Some(position) = segment.recent_position(bound_offset)
+    {
+        return Ok(position);
     }
 
     let size = segment.size_bytes();

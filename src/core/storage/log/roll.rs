@@ -18,7 +18,7 @@
 use std::sync::Arc;
 
 use super::Log;
-use super::state::{End, LastBatch, Writer};
+use super::state::{End, Writer};
 use crate::batch::BatchHeader;
 use crate::config::LogConfig;
 use crate::disk::Durability;
@@ -123,7 +123,6 @@ impl Log {
             offset: self.log_end_offset(),
             segment_base: base_offset,
             position: 0,
-            last: LastBatch::UNKNOWN,
         });
 
         self.deferred_io.flush_later(self.me.clone());

@@ -10,9 +10,13 @@
 use std::fs::File;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::Segment;
 use crate::batch::AnyBatch;
-use crate::batch_iter::{BatchIter, DamagedRange, HEADER_CHUNK_BYTES, PositionedBatch, header_at};
+use crate::batch_iter::{
+    BatchIter, DamagedRange, HEADER_CHUNK_BYTES, PositionedBatch, batches_at, header_at,
+};
 use crate::error::Result;
 use crate::index_file::Split;
 use crate::offset_index::OffsetPosition;
@@ -76,6 +80,23 @@ impl Segment {
     /// Remembers that a read has returned only this batch, so that the next one continues after it.
     pub(crate) fn set_next_read(&self, last_read: &PositionedBatch) {
         self.next_read.set_after(last_read, self.base_offset);
+    }
+
+    /// Returns the position of the batch that starts with `offset`, if it is one of the last ones
+    /// that this process has appended.
+    pub(crate) fn recent_position(&self, offset: i64) -> Option<u64> {
+        self.recent.position(offset - self.base_offset)
+    }
+
+    /// Like [`Segment::batch_at`], but also returns all bytes up to `end`, from the same read.
+    pub(crate) fn copy_batches(
+        &self,
+        position: u64,
+        end: u64,
+        blocking: Blocking,
+    ) -> Result<Option<(PositionedBatch, Bytes)>> {
+        let file = self.open_log_with(blocking)?;
+        batches_at(&file, position, end, blocking).map_err(|error| self.walk_failed(error))
     }
 
     /// Returns the batch that starts at `position`, if there is one.

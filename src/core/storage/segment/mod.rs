@@ -35,6 +35,7 @@ use crate::next_read::NextRead;
 use crate::offset_index::{OffsetIndex, OffsetPosition};
 use crate::partition_dir::{LazyFile, PartitionDir};
 use crate::reads::Blocking;
+use crate::recent_batches::RecentBatches;
 use crate::time_index::{TimeIndex, TimestampOffset};
 use crate::txn_index::{AbortedTxn, TxnIndex};
 use integrity::Integrity;
@@ -91,6 +92,7 @@ pub struct Segment {
     tail: Mutex<Tail>,
     /// Hint for the position at which a sequential reader continues.
     next_read: NextRead,
+    recent: RecentBatches,
     /// Which batches and indexes must still be checked before they are used.
     integrity: Integrity,
     /// Whether the segment was used since the last check for inactive segments.
@@ -146,6 +148,7 @@ impl Segment {
             }),
             dir: Arc::clone(dir),
             next_read: NextRead::default(),
+            recent: RecentBatches::default(),
             integrity: Integrity::default(),
             touched: AtomicBool::new(false),
         }
@@ -248,6 +251,10 @@ impl Segment {
         let mut new_tail = *tail;
         for batch in batches {
             self.add_to_indexes(&mut new_tail, &batch, position, limits)?;
+            if let AnyBatch::Current(header) = &batch {
+                self.recent
+                    .push(header.base_offset - self.base_offset, position);
+            }
             position += batch.size_bytes() as u64;
         }
         *tail = new_tail;
@@ -319,6 +326,8 @@ impl Segment {
 
     /// Completes the segment: adds the maximum timestamp to the time index and creates all files.
     pub(crate) fn seal(&self) -> Result<()> {
+        self.recent.clear();
+
         // The first segment of a log has no file until its first append.
         if self.size_bytes() == 0 {
             self.log.open_or_create()?;
@@ -628,6 +637,7 @@ impl Segment {
 
         self.size_bytes.store(position, Ordering::Release);
         self.next_read.clear();
+        self.recent.clear();
         // Later bytes will be written by this process, and so need no check.
         self.integrity.add_checked(position..u64::MAX);
 

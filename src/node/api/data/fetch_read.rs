@@ -4,6 +4,9 @@
 //! The first batch of the first partition with data is always returned completely, even if it
 //! exceeds the limits, so that the reader makes progress.
 //!
+//! If the reader has all records of a partition, it is *at the end*. Later passes of the same fetch
+//! keep that result until the partition reports a change.
+//!
 //! A pass changes no replication state. [`ReadPlan::record_follower_progress`] does that, with the
 //! results of a pass.
 //!
@@ -15,20 +18,30 @@
 
 use std::sync::Arc;
 
+use kafka_protocol::protocol::StrBytes;
 use ottla_base::ErrorCode;
+use ottla_replica::purgatory::Registration;
 use ottla_replica::remote::RemoteReader;
 use ottla_replica::{
-    FollowerFetch, NO_EPOCH, NewBatch, Partition, ReadBy, ReadRequest, ReplicaError,
+    FollowerFetch, NO_EPOCH, NewBatch, Partition, PartitionVersion, PartitionWatcher, ReadBy,
+    ReadRequest, ReplicaError,
 };
 use ottla_storage::{Blocking, ReadBound, ReadError, ReadOptions, ReadResult};
 use ottla_wire::messages::FetchPartition;
+use ottla_wire::{PartitionKey, TopicKey};
 use tokio::time::Instant;
 
-/// Partitions to read. They are looked up only once, because a waiting fetch reads them repeatedly.
+/// Size up to which the records at the end of a log are copied into the response. That needs one
+/// system call, and `sendfile` needs three.
+const COPIED_PARTITION_BYTES_MAX: usize = 64 << 10;
+/// Size of a response above which no more records are copied. A socket accepts about this much at
+/// once. The connection releases the copies that it cannot send, so each thread holds those of one
+/// response.
+const COPIED_RESPONSE_BYTES_MAX: usize = 256 << 10;
+
+/// The partitions that a fetch reads, with their latest results.
 pub(super) struct ReadPlan {
-    pub partitions: Arc<Vec<FetchPartition>>,
-    /// Replica of each partition, or the reason why it cannot be read.
-    pub replicas: Vec<Result<Arc<Partition>, ErrorCode>>,
+    pub partitions: Vec<PartitionRead>,
     pub reader: Reader,
     /// Offset at which reads stop: the log end offset, the high watermark or the last stable
     /// offset.
@@ -37,10 +50,62 @@ pub(super) struct ReadPlan {
     pub leader_only: bool,
     /// Limit for the records of all partitions together.
     pub max_bytes: usize,
+    /// Size of the records that ends the wait.
+    pub min_bytes: usize,
+    /// Receives the changes of the partitions. A fetch that has no session and does not wait needs
+    /// none.
+    pub watcher: Option<Arc<PartitionWatcher>>,
+}
+
+/// A partition of a fetch.
+pub(super) struct PartitionRead {
+    /// The number with which the partition reports its changes: its slot in the session, or else
+    /// its position in the plan.
+    pub slot: usize,
+    pub request: FetchPartition,
+    /// The replica, or the reason why it cannot be read.
+    pub replica: Result<Arc<Partition>, ErrorCode>,
+    pub result: PartitionResult,
+
+    /// The version of the replica before `result` was read.
+    version: PartitionVersion,
+    is_at_end: bool,
+    /// Set while the replica will report its next change.
+    registration: Option<Registration>,
+    /// The batch that came with the last change.
+    new_batch: Option<Box<NewBatch>>,
+    /// Whether the leader has yet to record the fetch offset of a follower.
+    is_progress_due: bool,
+}
+
+/// Looks up and authorizes the partitions of a fetch.
+pub(super) trait FindReplica {
+    /// Returns the replica of a partition, or the reason why the client cannot read it.
+    fn find(&mut self, key: &PartitionKey) -> Result<Arc<Partition>, ErrorCode>;
+}
+
+/// Copies topic names, because a reference would keep the whole request or its read buffer in
+/// memory. Adjacent partitions of a topic share a copy.
+#[derive(Default)]
+pub(super) struct NameCopier {
+    previous: Option<TopicKey>,
+}
+
+impl NameCopier {
+    pub fn replace_by_copy(&mut self, topic: &mut TopicKey) {
+        let TopicKey::Name(name) = &*topic else {
+            return;
+        };
+
+        let shared = self.previous.take_if(|previous| previous == topic);
+        let copy =
+            shared.unwrap_or_else(|| TopicKey::Name(StrBytes::from_string(name.to_string())));
+        *topic = self.previous.insert(copy).clone();
+    }
 }
 
 /// Type of the fetching client.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum Reader {
     Consumer {
         /// Set if the consumer may be redirected to a nearby replica (KIP-392).
@@ -55,7 +120,7 @@ pub(super) enum Reader {
 }
 
 /// Rack of a consumer, and the listener to which it is connected.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(super) struct Location {
     pub rack: String,
     pub listener: String,
@@ -105,10 +170,9 @@ impl PartitionResult {
     }
 }
 
-/// The results of one read pass, with an entry for each partition of the plan. They accumulate as
-/// the partitions are read.
+/// The summary of one read pass. It accumulates as the partitions are read.
+#[derive(Default)]
 pub(super) struct ReadPass {
-    pub partitions: Vec<PartitionResult>,
     /// Size of the records of all partitions.
     pub bytes: usize,
     /// The part of `bytes` that is from remote storage.
@@ -131,25 +195,104 @@ pub(super) struct ReadPass {
     pub paused_until: Option<Instant>,
 }
 
-impl ReadPlan {
-    /// Reads all partitions. `new_batch` is the batch that was passed to the reader when it was
-    /// woken. If a partition would block, the others are still read, so that the progress of a
-    /// follower in them does not wait for a disk.
-    pub fn read(&self, new_batch: Option<&NewBatch>, blocking: Blocking) -> ReadPass {
-        let mut pass = ReadPass::with_capacity(self.partitions.len());
+impl PartitionRead {
+    pub fn new(slot: usize, request: FetchPartition, replicas: &mut impl FindReplica) -> Self {
+        Self {
+            slot,
+            replica: replicas.find(&request.key),
+            request,
+            result: PartitionResult::new(ReadResult::empty()),
+            version: PartitionVersion::default(),
+            is_at_end: false,
+            registration: None,
+            new_batch: None,
+            is_progress_due: true,
+        }
+    }
 
-        for (partition, replica) in self.partitions.iter().zip(&self.replicas) {
-            let result = match replica {
+    /// Makes the next pass read the partition, which has changed during the wait.
+    pub fn mark_changed(&mut self, new_batch: Option<Box<NewBatch>>) {
+        self.is_at_end = false;
+        self.registration = None;
+        self.new_batch = new_batch;
+
+        // A follower confirms its fetch offset only at the time of its request.
+        self.is_progress_due = false;
+    }
+
+    /// Makes the replica report the first change after the last read.
+    fn watch(&mut self, watcher: &Arc<PartitionWatcher>) {
+        if let (None, Ok(replica)) = (&self.registration, &self.replica) {
+            self.registration = Some(replica.watch(watcher, self.slot, self.version));
+        }
+    }
+
+    /// Returns a registration for the next change if the partition is idle: the reader is at the
+    /// end, and is a consumer or an in-sync follower whose offset the leader knows.
+    pub fn watch_if_idle(
+        &mut self,
+        watcher: &Arc<PartitionWatcher>,
+        reader: &Reader,
+    ) -> Option<Registration> {
+        let replica = self.replica.as_ref().ok().filter(|_| self.is_at_end)?;
+        if let Reader::Follower { replica_id, .. } = *reader
+            && !replica.is_in_sync_at(replica_id, self.request.fetch_offset)
+        {
+            return None;
+        }
+
+        self.watch(watcher);
+        self.registration.take()
+    }
+
+    /// Returns whether the result is empty because the reader has reached `bound`.
+    fn has_reached(&self, bound: ReadBound) -> bool {
+        let read = &self.result.read;
+        let bound_offset = match bound {
+            ReadBound::HighWatermark => read.high_watermark,
+            ReadBound::LastStable => read.last_stable_offset,
+            ReadBound::LogEnd => read.log_end_offset,
+        };
+
+        self.request.fetch_offset >= bound_offset
+            && read.records_bytes() == 0
+            && self.result.is_accepted()
+            && self.result.preferred_replica.is_none()
+    }
+}
+
+impl ReadPlan {
+    pub fn watcher(&mut self) -> &Arc<PartitionWatcher> {
+        self.watcher
+            .get_or_insert_with(|| PartitionWatcher::new(self.bound))
+    }
+
+    /// Reads the partitions in which the reader is not at the end. If one would block, the others
+    /// are still read, so that the progress of a follower in them does not wait for a disk.
+    pub fn read(&mut self, blocking: Blocking) -> ReadPass {
+        let mut pass = ReadPass::default();
+
+        // The list is moved out, so that its entries can change while the options are borrowed.
+        let mut partitions = std::mem::take(&mut self.partitions);
+        for read in partitions.iter_mut().filter(|read| !read.is_at_end) {
+            read.result = match &read.replica {
                 Ok(replica) => {
-                    let new_batch = new_batch.filter(|new| new.partition == replica.id());
-                    let request = self.request(partition, pass.bytes, new_batch, blocking);
+                    read.version = replica.version();
+                    let new_batch = read.new_batch.take();
+                    let new_batch = new_batch
+                        .as_deref()
+                        .filter(|new| new.partition == replica.id());
+                    let request = self.request(&read.request, pass.bytes, new_batch, blocking);
                     pass.read_partition(&self.reader, replica, request)
                 }
                 Err(error) => PartitionResult::failed(*error),
             };
-            pass.push(result);
+
+            read.is_at_end = read.has_reached(self.bound);
+            pass.add(&read.result);
         }
 
+        self.partitions = partitions;
         pass
     }
 
@@ -170,6 +313,12 @@ impl ReadPlan {
         options.blocking = blocking;
         options.new_batch = new_batch.map(|new| &new.batch);
 
+        // With a higher minimum, each pass of the wait would copy the same records again.
+        if self.min_bytes <= 1 {
+            let unused_bytes = COPIED_RESPONSE_BYTES_MAX.saturating_sub(used_bytes);
+            options.copy_bytes_max = unused_bytes.min(COPIED_PARTITION_BYTES_MAX);
+        }
+
         ReadRequest {
             options,
             current_leader_epoch: partition.current_leader_epoch.max(NO_EPOCH),
@@ -178,18 +327,36 @@ impl ReadPlan {
         }
     }
 
-    /// Records the fetch offsets of a follower for the partitions at `positions` that `pass` has
-    /// accepted. This may raise the high watermark; as in Kafka, `pass` keeps the previous one. If
-    /// the leader rejects the update, for example because of a stale broker epoch, the error
-    /// replaces the result of the partition.
+    /// Removes the references to the request of a full fetch, before a wait.
+    pub fn release_request(&mut self) {
+        let mut names = NameCopier::default();
+        for read in &mut self.partitions {
+            names.replace_by_copy(&mut read.request.key.topic);
+        }
+    }
+
+    /// Releases the records of the last pass, which may be in memory. Another pass must follow.
+    pub fn discard_records(&mut self) {
+        for read in self.partitions.iter_mut().filter(|read| !read.is_at_end) {
+            read.result.read = ReadResult::empty();
+        }
+    }
+
+    /// Makes all partitions report the first change after their last read.
+    pub fn watch(&mut self) {
+        let watcher = self.watcher().clone();
+        for read in &mut self.partitions {
+            read.watch(&watcher);
+        }
+    }
+
+    /// Records the fetch offsets of a follower that `pass` has accepted. This may raise the high
+    /// watermark; as in Kafka, the results keep the previous one. If the leader rejects the update,
+    /// for example because of a stale broker epoch, the error replaces the result of the partition.
     ///
-    /// A request must record each partition only once, because the update also sets the time of the
+    /// A fetch records each partition only once, because the update also sets the time of the
     /// follower's last fetch.
-    pub fn record_follower_progress(
-        &self,
-        pass: &mut ReadPass,
-        positions: impl IntoIterator<Item = usize>,
-    ) {
+    pub fn record_follower_progress(&mut self, pass: &mut ReadPass) {
         let Reader::Follower {
             replica_id,
             broker_epoch,
@@ -198,98 +365,67 @@ impl ReadPlan {
             return;
         };
 
-        for position in positions {
-            let result = &mut pass.partitions[position];
-            let replica = match &self.replicas[position] {
-                Ok(replica) if result.is_accepted() => replica,
+        for read in &mut self.partitions {
+            let replica = match &read.replica {
+                Ok(replica) if read.is_progress_due && read.result.is_accepted() => replica,
                 _ => continue,
             };
 
-            let partition = &self.partitions[position];
             let fetch = FollowerFetch {
                 replica_id,
                 broker_epoch,
-                offset: partition.fetch_offset,
-                log_start_offset: partition.log_start_offset,
+                offset: read.request.fetch_offset,
+                log_start_offset: read.request.log_start_offset,
             };
-            let leader_end = result.read.log_end_offset;
-            let leader_epoch = partition.current_leader_epoch.max(NO_EPOCH);
+            let leader_end = read.result.read.log_end_offset;
+            let leader_epoch = read.request.current_leader_epoch.max(NO_EPOCH);
 
-            if let Err(error) = replica.follower_fetched(&fetch, leader_end, leader_epoch) {
-                pass.bytes -= result.read.records_bytes();
-                pass.must_respond = true;
-                *result = PartitionResult::failed(error.code());
+            match replica.follower_fetched(&fetch, leader_end, leader_epoch) {
+                Ok(()) => read.is_progress_due = false,
+                Err(error) => {
+                    pass.bytes -= read.result.read.records_bytes();
+                    pass.must_respond = true;
+                    read.result = PartitionResult::failed(error.code());
+                    read.is_at_end = false;
+                }
             }
         }
     }
 
     /// Updates the metrics for a response.
-    pub fn record_metrics(&self, pass: &ReadPass) {
+    pub fn record_metrics(&self) {
         let read_by = match self.reader {
             Reader::Consumer { .. } => ReadBy::Consumer,
             Reader::Follower { .. } | Reader::Repair => ReadBy::Follower,
         };
 
-        for (replica, result) in self.replicas.iter().zip(&pass.partitions) {
-            let Ok(replica) = replica else { continue };
+        for read in &self.partitions {
+            let Ok(replica) = &read.replica else { continue };
 
-            let bytes = result.read.records_bytes();
-            replica.traffic().fetched(read_by, bytes, result.error);
+            let bytes = read.result.read.records_bytes();
+            replica.traffic().fetched(read_by, bytes, read.result.error);
             if read_by == ReadBy::Follower {
                 replica.record_sent(bytes);
             }
         }
     }
-
-    /// Returns a pass in which all partitions have failed with this error.
-    pub fn failed(&self, error: ErrorCode) -> ReadPass {
-        ReadPass {
-            partitions: vec![PartitionResult::failed(error); self.partitions.len()],
-            must_respond: true,
-            ..ReadPass::with_capacity(0)
-        }
-    }
 }
 
 impl ReadPass {
-    fn with_capacity(partition_count: usize) -> Self {
-        Self {
-            partitions: Vec::with_capacity(partition_count),
-            bytes: 0,
-            remote_bytes: 0,
-            must_respond: false,
-            would_block: false,
-            awaits_remote: false,
-            paused_until: None,
-        }
-    }
-
     /// Returns false if no partition has an error, without searching the results. A failed download
     /// sets `awaits_remote`, and every other error sets `must_respond`.
     pub fn may_have_errors(&self) -> bool {
         self.must_respond || self.awaits_remote
     }
 
-    /// Returns the positions of the partitions whose fetch offsets were not accepted.
-    pub fn failed_or_diverged_positions(&self) -> Vec<usize> {
-        self.partitions
-            .iter()
-            .enumerate()
-            .filter(|(_, result)| !result.is_accepted())
-            .map(|(position, _)| position)
-            .collect()
-    }
-
-    /// Adds the result of the next partition, and includes it in the sizes and in `must_respond`.
-    fn push(&mut self, result: PartitionResult) {
-        self.must_respond |= self.ends_wait(&result);
+    /// Includes the result of the next partition in the sizes and in `must_respond`.
+    fn add(&mut self, result: &PartitionResult) {
+        self.must_respond |= self.ends_wait(result);
 
         self.bytes += result.read.records_bytes();
         if let Some(records) = &result.read.downloaded {
             self.remote_bytes += records.len();
         }
-
-        self.partitions.push(result);
     }
 
     /// Returns whether the client must get this result without waiting for more records.
@@ -478,7 +614,7 @@ fn redirect_to_rack(
 
     if result.preferred_replica.is_some() {
         result.read.slice = None;
-        result.read.new_batch = None;
+        result.read.in_memory = None;
         result.read.downloaded = None;
     }
 }
@@ -502,397 +638,4 @@ fn missing_for_repair(error: ReplicaError) -> Result<PartitionResult, ReplicaErr
     let mut result = PartitionResult::failed(error.code());
     result.read.log_start_offset = next_offset;
     Ok(result)
-}
-
-#[cfg(test)]
-mod tests {
-    //! Tests of a read pass.
-
-    use std::os::unix::fs::FileExt;
-
-    use futures::FutureExt;
-    use ottla_metadata::Record;
-    use ottla_metadata::records::{PartitionChangeRecord, RegisterBrokerRecord};
-    use ottla_replica::test_node::{NODE_ID, TOPIC_ID, TestNode, batch, partition};
-    use ottla_replica::{Acks, WaitingReader};
-    use ottla_storage::AppendOrigin;
-    use ottla_wire::{PartitionKey, TopicKey};
-
-    use super::*;
-
-    /// A node with three partitions. The first is empty, the others contain one batch of ten
-    /// records.
-    fn node() -> TestNode {
-        let mut node = TestNode::new(1);
-        let lone = || partition(&[NODE_ID], &[NODE_ID]);
-        node.create_topic("t", TOPIC_ID, vec![lone(), lone(), lone()]);
-
-        for index in [1, 2] {
-            let partition = node.partition(index);
-            partition
-                .append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
-                .unwrap();
-        }
-        node
-    }
-
-    fn plan(node: &TestNode, max_bytes: usize, wants: &[(i32, i64, i32)]) -> ReadPlan {
-        let partitions = wants.iter().map(|(index, offset, bytes)| {
-            let key = PartitionKey {
-                topic: TopicKey::Id(TOPIC_ID),
-                index: *index,
-            };
-            FetchPartition::new(key, *offset, *bytes)
-        });
-
-        ReadPlan {
-            partitions: Arc::new(partitions.collect()),
-            replicas: wants
-                .iter()
-                .map(|(index, ..)| Ok(node.partition(*index)))
-                .collect(),
-            reader: Reader::Consumer { location: None },
-            bound: ReadBound::HighWatermark,
-            leader_only: true,
-            max_bytes,
-        }
-    }
-
-    fn read_blocking(plan: &ReadPlan, new_batch: Option<&NewBatch>) -> ReadPass {
-        let read = plan.read(new_batch, Blocking::Allowed);
-        assert!(!read.would_block);
-        read
-    }
-
-    #[test]
-    fn bytes_are_dealt_out_in_order() {
-        let node = node();
-        let whole = batch(10).size_bytes();
-        let half = whole as i32 / 2;
-
-        /// Maximum response size; index, offset and limit of each partition; expected bytes of each
-        /// partition.
-        type Case<'a> = (usize, &'a [(i32, i64, i32)], &'a [usize]);
-        let cases: &[Case<'_>] = &[
-            (
-                1 << 20,
-                &[(0, 0, 1 << 20), (1, 0, 1 << 20), (2, 0, 1 << 20)],
-                &[0, whole, whole],
-            ),
-            // The first partition with data returns a complete batch. After it, the limits apply.
-            (1, &[(0, 0, 1), (1, 0, 1), (2, 0, 1)], &[0, whole, 0]),
-            (1 << 20, &[(1, 0, half), (2, 0, half)], &[whole, 0]),
-            (whole + 10, &[(1, 0, 1 << 20), (2, 0, 1 << 20)], &[whole, 0]),
-            (
-                2 * whole,
-                &[(2, 5, 1 << 20), (1, 9, 1 << 20)],
-                &[whole, whole],
-            ),
-            (1 << 20, &[(2, 10, 1 << 20), (1, 10, 1 << 20)], &[0, 0]),
-        ];
-
-        for (max_bytes, wants, expected) in cases {
-            let read = read_blocking(&plan(&node, *max_bytes, wants), None);
-            let bytes: Vec<_> = read
-                .partitions
-                .iter()
-                .map(|result| result.read.records_bytes())
-                .collect();
-            assert_eq!(&bytes, expected, "{max_bytes} {wants:?}");
-            assert_eq!(read.bytes, expected.iter().sum::<usize>());
-            assert!(!read.must_respond);
-        }
-    }
-
-    #[test]
-    fn a_read_that_must_not_block_reports_that_a_file_is_not_open() {
-        let node = node();
-        let plan = plan(&node, 1 << 20, &[(1, 0, 1 << 20), (2, 0, 1 << 20)]);
-        let expected = 2 * batch(10).size_bytes();
-
-        node.partition(2).log().release();
-        assert!(plan.read(None, Blocking::Forbidden).would_block);
-
-        for blocking in [Blocking::Allowed, Blocking::Forbidden] {
-            let read = plan.read(None, blocking);
-            assert!(!read.would_block);
-            assert_eq!((read.bytes, read.must_respond), (expected, false));
-        }
-    }
-
-    #[test]
-    fn errors_are_returned_immediately_with_other_partitions() {
-        let mut node = node();
-        node.change(PartitionChangeRecord {
-            leader: 2,
-            ..PartitionChangeRecord::default()
-        });
-
-        let plan = plan(
-            &node,
-            1 << 20,
-            &[(0, 0, 100), (1, 11, 100), (2, 0, 1 << 20)],
-        );
-        let read = read_blocking(&plan, None);
-
-        let errors: Vec<_> = read
-            .partitions
-            .iter()
-            .map(|partition| partition.error)
-            .collect();
-        assert_eq!(
-            errors,
-            [
-                ErrorCode::NotLeaderOrFollower,
-                ErrorCode::OffsetOutOfRange,
-                ErrorCode::None
-            ]
-        );
-        assert!(read.must_respond && read.bytes > 0);
-        assert_eq!(read.partitions[1].read.high_watermark, -1);
-        assert_eq!(read.partitions[2].read.high_watermark, 10);
-    }
-
-    #[test]
-    fn a_repair_learns_where_the_damage_and_the_log_end() {
-        let node = node();
-        let led = node.partition(0);
-        for _ in 0..3 {
-            led.append_blocking(batch(10), AppendOrigin::Client, Acks::All, 0)
-                .unwrap();
-        }
-        assert!(node.damage_log(batch(10).size_bytes() as u64 + 30));
-
-        let plan = ReadPlan {
-            reader: Reader::Repair,
-            bound: ReadBound::LogEnd,
-            ..plan(&node, 1 << 20, &[(0, 10, 1 << 20), (1, 11, 1 << 20)])
-        };
-
-        let results = read_blocking(&plan, None).partitions.into_iter();
-        let found: Vec<_> = results
-            .map(|result| (result.error, result.read.log_start_offset))
-            .collect();
-        assert_eq!(
-            found,
-            [
-                (ErrorCode::CorruptMessage, 20),
-                (ErrorCode::OffsetOutOfRange, i64::MAX)
-            ]
-        );
-    }
-
-    #[test]
-    fn a_throttled_follower_gets_nothing_for_now_unless_it_is_in_sync() {
-        let mut node = TestNode::new(1);
-        let led = partition(&[NODE_ID, 2, 3], &[NODE_ID, 2]);
-        node.create_topic("t", TOPIC_ID, vec![led]);
-        node.set_config("t", "leader.replication.throttled.replicas", "0:1");
-        node.set_broker_config("leader.replication.throttled.rate", "100");
-
-        let appended =
-            node.partition(0)
-                .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
-        appended.unwrap();
-
-        let read = |replica_id| {
-            let plan = ReadPlan {
-                reader: Reader::Follower {
-                    replica_id,
-                    broker_epoch: -1,
-                },
-                bound: ReadBound::LogEnd,
-                ..plan(&node, 1 << 20, &[(0, 0, 1 << 20)])
-            };
-
-            let read = read_blocking(&plan, None);
-            plan.record_metrics(&read);
-            assert!(!read.must_respond);
-            read.bytes > 0
-        };
-
-        assert!(read(3), "before anything has been sent");
-        assert!(!read(3));
-        assert!(read(2));
-    }
-
-    /// A leader of two partitions with ten uncommitted records each. Its follower is broker 2 with
-    /// broker epoch 200.
-    fn leader() -> TestNode {
-        let mut node = TestNode::new(1);
-        node.apply(&[Record::RegisterBroker(RegisterBrokerRecord {
-            broker_id: 2,
-            broker_epoch: 200,
-            fenced: false,
-            ..RegisterBrokerRecord::default()
-        })]);
-
-        let led = || partition(&[NODE_ID, 2], &[NODE_ID, 2]);
-        node.create_topic("t", TOPIC_ID, vec![led(), led()]);
-
-        for index in [0, 1] {
-            let partition = node.partition(index);
-            partition
-                .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0)
-                .unwrap();
-        }
-        node
-    }
-
-    fn follower_plan(
-        node: &TestNode,
-        replica_id: i32,
-        broker_epoch: i64,
-        wants: &[(i32, i64, i32)],
-    ) -> ReadPlan {
-        ReadPlan {
-            reader: Reader::Follower {
-                replica_id,
-                broker_epoch,
-            },
-            bound: ReadBound::LogEnd,
-            ..plan(node, 1 << 20, wants)
-        }
-    }
-
-    #[test]
-    fn progress_is_recorded_by_its_own_step_and_not_by_a_read() {
-        let node = leader();
-        let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20)]);
-
-        let mut read = read_blocking(&plan, None);
-        assert_eq!(node.partition(0).log().high_watermark(), 0);
-
-        plan.record_follower_progress(&mut read, [0]);
-        assert_eq!(node.partition(0).log().high_watermark(), 10);
-        assert_eq!(read.partitions[0].read.high_watermark, 0);
-        assert_eq!(
-            read_blocking(&plan, None).partitions[0].read.high_watermark,
-            10
-        );
-    }
-
-    #[test]
-    fn an_invalid_fetch_records_no_progress() {
-        let node = leader();
-
-        // Replica id, broker epoch, current leader epoch, last fetched epoch, fetch offset, and the
-        // expected error.
-        for case in [
-            (2, 200, 4, 5, 10, ErrorCode::FencedLeaderEpoch),
-            (2, 200, 6, 5, 10, ErrorCode::UnknownLeaderEpoch),
-            (2, 200, 5, -1, 11, ErrorCode::OffsetOutOfRange),
-            (3, 200, 5, 5, 10, ErrorCode::UnknownLeaderEpoch),
-            (2, 199, 5, 5, 5, ErrorCode::NotLeaderOrFollower),
-            // The follower's log diverges.
-            (2, 200, 5, 5, 11, ErrorCode::None),
-        ] {
-            let (replica_id, broker_epoch, leader_epoch, last_fetched_epoch, offset, error) = case;
-            let mut plan = follower_plan(&node, replica_id, broker_epoch, &[(0, offset, 1 << 20)]);
-            let partition = &mut Arc::make_mut(&mut plan.partitions)[0];
-            partition.current_leader_epoch = leader_epoch;
-            partition.last_fetched_epoch = last_fetched_epoch;
-
-            let mut read = read_blocking(&plan, None);
-            plan.record_follower_progress(&mut read, [0]);
-            assert_eq!(
-                (read.partitions[0].error, read.bytes, read.must_respond),
-                (error, 0, true),
-                "{case:?}"
-            );
-            assert_eq!(node.partition(0).log().high_watermark(), 0, "{case:?}");
-        }
-    }
-
-    #[test]
-    fn a_cold_partition_delays_only_its_own_progress() {
-        let node = leader();
-        let high_watermarks = || [0, 1].map(|index| node.partition(index).log().high_watermark());
-        let second =
-            node.partition(0)
-                .append_blocking(batch(10), AppendOrigin::Client, Acks::Leader, 0);
-        second.unwrap();
-        node.partition(0).log().release();
-
-        let plan = follower_plan(&node, 2, 200, &[(0, 10, 1 << 20), (1, 10, 1 << 20)]);
-        let mut first = plan.read(None, Blocking::Forbidden);
-        plan.record_follower_progress(&mut first, 0..2);
-        assert!(first.would_block);
-
-        assert_eq!(high_watermarks(), [0, 10]);
-        let unrecorded = first.failed_or_diverged_positions();
-        assert_eq!(unrecorded, [0]);
-
-        plan.record_follower_progress(&mut read_blocking(&plan, None), unrecorded);
-        assert_eq!(high_watermarks(), [10, 10]);
-    }
-
-    #[test]
-    fn new_batches_are_sent_from_memory_if_nothing_else_is_requested() {
-        let mut node = node();
-        let led = node.partition(0);
-        let reader = WaitingReader::new(ReadBound::HighWatermark);
-        let _registration = led.register_reader(&reader);
-
-        let append = |records| {
-            let appended = led.append_blocking(batch(records), AppendOrigin::Client, Acks::All, 0);
-            appended.unwrap();
-            reader.woken().now_or_never().flatten().unwrap()
-        };
-        let read = |node: &TestNode, index, offset, max_bytes, new: &NewBatch| {
-            let read = read_blocking(
-                &plan(node, 1 << 20, &[(index, offset, max_bytes)]),
-                Some(new),
-            );
-            let [partition] = <[_; 1]>::try_from(read.partitions).unwrap();
-            partition.read
-        };
-
-        let first = append(4);
-        let second = append(3);
-
-        let sent = read(&node, 0, 4, 1 << 20, &second);
-        let slice = sent.slice.unwrap();
-        let in_memory = sent.new_batch.unwrap();
-        let mut in_file = vec![0; slice.len];
-        slice
-            .file
-            .read_exact_at(&mut in_file, slice.position)
-            .unwrap();
-        assert_eq!(
-            in_file,
-            [&in_memory.header_bytes()[..], &in_memory.body].concat()
-        );
-        assert_eq!(read(&node, 0, 0, 1, &first).new_batch, Some(first.batch));
-
-        // The new batch is not used: the log contains more than this batch, or the batch belongs to
-        // another partition.
-        assert!(read(&node, 0, 0, 1 << 20, &second).new_batch.is_none());
-        assert!(read(&node, 1, 4, 1 << 20, &second).new_batch.is_none());
-
-        // In a new leader epoch, the batch in memory is not used either, because another leader may
-        // have truncated it in the meantime.
-        node.change(PartitionChangeRecord {
-            leader: NODE_ID,
-            ..PartitionChangeRecord::default()
-        });
-        assert!(led.leader_epoch() > second.batch.header.leader_epoch);
-        assert!(read(&node, 0, 4, 1 << 20, &second).new_batch.is_none());
-    }
-
-    #[test]
-    fn readers_of_committed_data_get_the_list_of_aborted_transactions() {
-        let node = node();
-        let mut committed = plan(&node, 1 << 20, &[(1, 0, 1 << 20)]);
-        assert_eq!(
-            read_blocking(&committed, None).partitions[0].read.aborted,
-            None
-        );
-
-        committed.bound = ReadBound::LastStable;
-        assert_eq!(
-            read_blocking(&committed, None).partitions[0].read.aborted,
-            Some(vec![])
-        );
-    }
 }

@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use ottla_base::{ErrorCode, FileSlice};
-use ottla_storage::batch::{HEADER_BYTES, ValidBatch};
-use ottla_wire::messages::FetchPartition;
-use ottla_wire::{Body, Chunk, ResponseWriter};
+use ottla_storage::InMemory;
+use ottla_storage::batch::HEADER_BYTES;
+use ottla_wire::{Body, Chunk, PartitionKey, ResponseWriter};
 use smallvec::SmallVec;
 
 use super::fetch_read::PartitionResult;
@@ -27,14 +27,12 @@ const FLEXIBLE_FROM: i16 = 12;
 const TOPIC_IDS_FROM: i16 = 13;
 const NODE_ENDPOINTS_FROM: i16 = 16;
 
-/// Encodes the response body in the version of the request. `results` has one element for each of
-/// `partitions`, in order, or none. Adjacent partitions of the same topic are written as one topic
-/// entry.
-pub fn encode(
+/// Encodes the response body in the version of the request. Adjacent partitions of the same topic
+/// are written as one topic entry.
+pub fn encode<'a>(
     version: i16,
     session: &SessionResponse,
-    partitions: &[FetchPartition],
-    results: &mut [PartitionResult],
+    results: impl IntoIterator<Item = (&'a PartitionKey, &'a mut PartitionResult)>,
     node_endpoints: &[Endpoint],
 ) -> Body {
     let mut out = ResponseWriter::new(version >= FLEXIBLE_FROM);
@@ -46,24 +44,22 @@ pub fn encode(
         out.i32(session.session_id);
     }
 
-    let mut included: SmallVec<[(&FetchPartition, &mut PartitionResult); 4]> = partitions
-        .iter()
-        .zip(results)
+    let mut included: SmallVec<[(&PartitionKey, &mut PartitionResult); 4]> = results
+        .into_iter()
         .filter(|(_, result)| !result.is_unchanged)
         .collect();
-    let is_same_topic = |(one, _): &(&FetchPartition, _), (other, _): &(&FetchPartition, _)| {
-        one.key.topic == other.key.topic
-    };
+    let is_same_topic =
+        |(one, _): &(&PartitionKey, _), (other, _): &(&PartitionKey, _)| one.topic == other.topic;
 
     out.length(included.chunk_by(is_same_topic).count());
     for topic in included.chunk_by_mut(is_same_topic) {
         if let Some((first, _)) = topic.first() {
-            out.topic(&first.key.topic, version >= TOPIC_IDS_FROM);
+            out.topic(&first.topic, version >= TOPIC_IDS_FROM);
         }
 
         out.length(topic.len());
         for (partition, result) in topic {
-            write_partition(&mut out, version, partition.key.index, result);
+            write_partition(&mut out, version, partition.index, result);
         }
 
         out.tags(0);
@@ -106,7 +102,7 @@ fn write_partition(
 
     match result.read.downloaded.take() {
         Some(batches) => write_downloaded(out, batches),
-        None => write_records(out, result.read.slice.take(), result.read.new_batch.take()),
+        None => write_records(out, result.read.slice.take(), result.read.in_memory.take()),
     }
 
     if version >= FLEXIBLE_FROM {
@@ -140,24 +136,26 @@ pub fn write_downloaded(out: &mut ResponseWriter, batches: Bytes) {
     out.records(Chunk::Bytes(batches));
 }
 
-/// Writes the records in a range of a segment file. `new_batch` is set if that range is a batch
-/// that is still in memory.
+/// Writes the records in a range of a segment file.
+///
+/// Those `in_memory` are sent from there if the socket takes them at once, and otherwise from the
+/// file, so that a slow consumer holds no memory.
 pub fn write_records(
     out: &mut ResponseWriter,
     records: Option<FileSlice>,
-    new_batch: Option<ValidBatch>,
+    in_memory: Option<InMemory>,
 ) {
     out.length(records.as_ref().map_or(0, |slice| slice.len));
     let Some(slice) = records else { return };
 
-    let Some(batch) = new_batch else {
-        return out.records(Chunk::File(slice));
+    let batch = match in_memory {
+        None => return out.records(Chunk::File(slice)),
+        Some(InMemory::Copy(bytes)) => return out.records(Chunk::New(bytes, slice)),
+        Some(InMemory::NewBatch(batch)) => batch,
     };
 
     // The header is written separately, because the leader has changed fields such as the base
-    // offset since it received the batch. The rest is sent from memory if the socket takes it at
-    // once, and otherwise from the file, so that a slow consumer does not keep the producer's
-    // buffer alive.
+    // offset since it received the batch.
     out.bytes(&batch.header_bytes());
     let body_in_file = FileSlice {
         position: slice.position + HEADER_BYTES as u64,
@@ -199,7 +197,7 @@ mod tests {
     use kafka_protocol::protocol::{Decodable, StrBytes};
     use ottla_base::Uuid;
     use ottla_storage::{AbortedRange, ReadResult};
-    use ottla_wire::{PartitionKey, TopicKey};
+    use ottla_wire::TopicKey;
 
     use super::*;
 
@@ -238,7 +236,7 @@ mod tests {
             } else {
                 TopicKey::Name(StrBytes::from_string(format!("t{topic}")))
             };
-            FetchPartition::new(PartitionKey { topic, index }, 0, 0)
+            PartitionKey { topic, index }
         };
 
         let read = ReadResult {
@@ -283,7 +281,8 @@ mod tests {
             partition(2, 5),
         ];
         let mut results = [full, unchanged, empty.clone(), empty];
-        encode(version, &session, &partitions, &mut results, &[endpoint])
+        let results = partitions.iter().zip(&mut results);
+        encode(version, &session, results, &[endpoint])
     }
 
     #[test]

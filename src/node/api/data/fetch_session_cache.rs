@@ -12,21 +12,28 @@
 //! The total number of partitions is also limited, because sessions outlive their connections and
 //! can contain any number of partitions. If no session can be created, the client continues with
 //! full fetches.
+//!
+//! A fetch takes its session out of the cache, and puts it back with the response. The session is
+//! lost, as if it had been evicted, if the connection closes meanwhile or another fetch requests
+//! it. Clients send a full fetch after a disconnect anyway, and only one fetch at a time.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
+use std::convert::Infallible;
 use std::hash::BuildHasher;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ottla_base::ErrorCode;
 use ottla_base::per_core::CachePadded;
+use ottla_wire::messages::FetchRequest;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
-use super::fetch_session::{FetchSession, NO_SESSION};
+use super::fetch_session::{FetchSession, INITIAL_EPOCH, NO_SESSION};
 
 /// Number of shards, each with its own lock. The session id determines the shard.
 const SHARDS: usize = 8;
-/// Maximum number of partitions in all sessions. They take up to 60 MB. Even the largest clients
+/// Maximum number of partitions in all sessions. They take about 120 MB. Even the largest clients
 /// use less than an eighth of that.
 const PARTITIONS_MAX: usize = 400_000;
 /// Maximum number of partitions in the sessions of one shard.
@@ -60,11 +67,30 @@ pub struct SessionStats {
     pub evictions: u64,
 }
 
-struct Entry {
-    session: Arc<Mutex<FetchSession>>,
+/// Properties of a session that its full fetch determines.
+#[derive(Clone, Copy)]
+pub(super) struct NewSession {
+    pub uses_topic_ids: bool,
     /// Whether the session belongs to a follower. Followers take precedence over consumers.
+    pub is_privileged: bool,
+    pub partition_count: usize,
+}
+
+/// Completes when the entry of a session is removed from the cache.
+pub(super) type Removal = oneshot::Receiver<Infallible>;
+
+struct Entry {
+    /// `None` during a fetch.
+    session: Option<Box<FetchSession>>,
+    _removal: oneshot::Sender<Infallible>,
+    /// Expected epoch of the next request.
+    epoch: i32,
+    uses_topic_ids: bool,
+
     is_privileged: bool,
     partition_count: usize,
+    /// Highest `partition_count` so far, which determines the memory of the session.
+    peak_partition_count: usize,
     created_ms: i64,
     last_used_ms: i64,
 }
@@ -95,18 +121,13 @@ impl FetchSessionCache {
         }
     }
 
-    pub fn get(&self, id: i32) -> Option<Arc<Mutex<FetchSession>>> {
-        let shard = self.shard(id)?.lock();
-        let entry = shard.sessions.get(&id)?;
-        Some(entry.session.clone())
-    }
-
     pub fn stats(&self) -> SessionStats {
         let mut stats = SessionStats::default();
         for shard in &self.shards {
             let shard = shard.lock();
             stats.sessions += shard.sessions.len();
-            stats.partitions += shard.partition_count();
+            let partition_counts = shard.sessions.values().map(|entry| entry.partition_count);
+            stats.partitions += partition_counts.sum::<usize>();
             stats.evictions += shard.evictions;
         }
 
@@ -114,67 +135,91 @@ impl FetchSessionCache {
     }
 
     pub fn remove(&self, id: i32) {
-        if let Some(shard) = self.shard(id) {
-            shard.lock().sessions.remove(&id);
-        }
+        // Dropping a session locks its idle partitions, so it follows the release of the shard.
+        let removed = self
+            .shard(id)
+            .and_then(|shard| shard.lock().sessions.remove(&id));
+        drop(removed);
     }
 
-    /// Records the last use and the current size of a session. Removes the session if it has
-    /// outgrown the partition limit of its shard.
-    pub fn touch(&self, session: &Arc<Mutex<FetchSession>>, now_ms: i64) {
-        let (id, partition_count) = {
-            let session = session.lock();
-            (session.id, session.len())
-        };
-
-        let Some(shard) = self.shard(id) else {
-            return;
-        };
-        let mut shard = shard.lock();
-
-        let Some(entry) = shard.sessions.get_mut(&id) else {
-            return;
-        };
-
-        let has_grown = partition_count > entry.partition_count;
-        entry.last_used_ms = now_ms;
-        entry.partition_count = partition_count;
-
-        if has_grown && shard.partition_count() > SHARD_PARTITIONS_MAX {
-            shard.sessions.remove(&id);
-        }
-    }
-
-    /// Creates a session, evicting another one if necessary. Returns its id, or [`NO_SESSION`] if
-    /// the cache is full.
-    pub fn create(
+    /// Takes the session of an incremental fetch, and advances its epoch.
+    pub(super) fn take(
         &self,
-        is_privileged: bool,
-        partition_count: usize,
+        request: &FetchRequest,
         now_ms: i64,
-        create: impl FnOnce(i32) -> FetchSession,
-    ) -> i32 {
-        let index = self.next_shard.fetch_add(1, Ordering::Relaxed) % SHARDS;
-        let Some(shard) = self.shards.get(index) else {
-            return NO_SESSION;
+    ) -> Result<Box<FetchSession>, ErrorCode> {
+        const NOT_FOUND: ErrorCode = ErrorCode::FetchSessionIdNotFound;
+        let id = request.session_id;
+        let mut shard = self.shard(id).ok_or(NOT_FOUND)?.lock();
+        let entry = shard.sessions.get_mut(&id).ok_or(NOT_FOUND)?;
+
+        if entry.epoch != request.session_epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if entry.uses_topic_ids != request.uses_topic_ids {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+
+        let Some(session) = entry.session.take() else {
+            shard.sessions.remove(&id);
+            return Err(NOT_FOUND);
+        };
+        entry.epoch = next_epoch(entry.epoch);
+        entry.last_used_ms = now_ms;
+        Ok(session)
+    }
+
+    /// Counts more partitions for a session. Returns false if they exceed the limit of its shard.
+    pub(super) fn try_grow(&self, id: i32, peak_partition_count: usize) -> bool {
+        let Some(mut shard) = self.shard(id).map(|shard| shard.lock()) else {
+            return false;
+        };
+        let Some(entry) = shard.sessions.get_mut(&id) else {
+            return false;
         };
 
-        let mut shard = shard.lock();
-        if !shard.evict_for(is_privileged, partition_count, now_ms) {
-            return NO_SESSION;
+        entry.peak_partition_count = peak_partition_count;
+        shard.has_capacity_for(0)
+    }
+
+    /// Stores a session after its fetch, unless it was removed meanwhile.
+    pub(super) fn put_back(&self, session: Box<FetchSession>) {
+        if let Some(shard) = self.shard(session.id)
+            && let Some(entry) = shard.lock().sessions.get_mut(&session.id)
+        {
+            entry.partition_count = session.len();
+            entry.session = Some(session);
+        }
+    }
+
+    /// Makes room for a session, evicting others if necessary. Returns the id for
+    /// [`Self::put_back`], or `None` if the cache is full.
+    pub(super) fn reserve(&self, new: NewSession, now_ms: i64) -> Option<(i32, Removal)> {
+        let index = self.next_shard.fetch_add(1, Ordering::Relaxed) % SHARDS;
+
+        // Declared before the lock, so that these sessions are dropped after its release.
+        let mut evicted = Vec::new();
+        let mut shard = self.shards.get(index)?.lock();
+        if !shard.evict_for(new, now_ms, &mut evicted) {
+            return None;
         }
 
         let id = self.unused_session_id(index, &shard);
+        let (sender, removal) = oneshot::channel();
         let entry = Entry {
-            session: Arc::new(Mutex::new(create(id))),
-            is_privileged,
-            partition_count,
+            session: None,
+            _removal: sender,
+            epoch: next_epoch(INITIAL_EPOCH),
+            uses_topic_ids: new.uses_topic_ids,
+            is_privileged: new.is_privileged,
+            partition_count: new.partition_count,
+            peak_partition_count: new.partition_count,
             created_ms: now_ms,
             last_used_ms: now_ms,
         };
         shard.sessions.insert(id, entry);
 
-        id
+        Some((id, removal))
     }
 
     /// Ids are random, so that an id from before a restart does not match the new session of
@@ -204,9 +249,20 @@ impl FetchSessionCache {
     }
 }
 
+/// Epochs wrap around to 1, because 0 creates a session and negative values mean no session.
+pub(super) fn next_epoch(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}
+
 impl Shard {
-    /// Evicts sessions until a new one with these properties fits. Returns false if it does not.
-    fn evict_for(&mut self, is_privileged: bool, partition_count: usize, now_ms: i64) -> bool {
+    /// Moves sessions to `evicted` until the new one fits. Returns false if it does not.
+    fn evict_for(&mut self, new: NewSession, now_ms: i64, evicted: &mut Vec<Entry>) -> bool {
+        let NewSession {
+            is_privileged,
+            partition_count,
+            ..
+        } = new;
+
         // This session would not fit even into an empty shard, so nothing is evicted for it.
         if partition_count > SHARD_PARTITIONS_MAX {
             return false;
@@ -216,22 +272,19 @@ impl Shard {
             let Some(id) = self.victim(is_privileged, partition_count, now_ms) else {
                 return false;
             };
-            self.sessions.remove(&id);
+            evicted.extend(self.sessions.remove(&id));
             self.evictions += 1;
         }
 
         true
     }
 
-    fn partition_count(&self) -> usize {
-        self.sessions
-            .values()
-            .map(|entry| entry.partition_count)
-            .sum()
-    }
-
     fn has_capacity_for(&self, partition_count: usize) -> bool {
-        self.partition_count() + partition_count <= SHARD_PARTITIONS_MAX
+        let peaks = self
+            .sessions
+            .values()
+            .map(|entry| entry.peak_partition_count);
+        peaks.sum::<usize>() + partition_count <= SHARD_PARTITIONS_MAX
     }
 
     /// Returns the id of the session that a new one with these properties may replace.

@@ -8,12 +8,11 @@ pub mod delete_records;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod fetch;
+mod fetch_duplicates;
 mod fetch_read;
 pub(super) mod fetch_response;
 mod fetch_session;
 mod fetch_session_cache;
-mod fetch_session_idle;
-mod fetch_session_merge;
 pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub(super) mod partition_lookup;
@@ -22,6 +21,8 @@ mod produce_completion;
 mod produce_partition;
 mod produce_repetitions;
 mod produce_response;
+#[cfg(test)]
+mod tests;
 
 pub use fetch::FetchState;
 pub use ottla_replica::remote::RemoteStats;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
+use ottla_base::{ErrorCode, TopicIdPartition};
 use ottla_metadata::Image;
 use ottla_metadata::image::Topic;
 use ottla_replica::Partition;
@@ -24,20 +24,6 @@ pub fn by_name(
         .topics
         .by_name(topic)
         .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    of_topic(ctx, topic, partition)
-}
-
-/// Returns the partition by topic id.
-pub fn by_id(
-    ctx: &Ctx,
-    image: &Image,
-    topic_id: Uuid,
-    partition: i32,
-) -> Result<Arc<Partition>, ErrorCode> {
-    let topic = image
-        .topics
-        .by_id(topic_id)
-        .ok_or(ErrorCode::UnknownTopicId)?;
     of_topic(ctx, topic, partition)
 }
 

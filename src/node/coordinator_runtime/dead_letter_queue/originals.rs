@@ -7,18 +7,19 @@
 
 use std::error::Error;
 use std::iter::Peekable;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 use ottla_base::log_limit::LogLimit;
+use ottla_replica::ReplicaError;
 use ottla_replica::remote::RemoteReader;
 use ottla_replica::share::dead_letters::DeadLetters;
-use ottla_replica::{ReplicaError, WaitingReader};
 use ottla_storage::batch::{AnyBatch, Record, Records, records};
 use ottla_storage::batch_iter::{BatchIter, headers_in};
 use ottla_storage::{Blocking, Log, ReadBound, ReadError, ReadOptions};
+use tokio::sync::Notify;
 use tracing::warn;
 
 static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
@@ -38,8 +39,8 @@ const DOWNLOAD_RETRY: Duration = Duration::from_millis(500);
 pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes {
     let source = &letters.source;
     let deadline = tokio::time::Instant::now() + wait_max;
-    let reader = WaitingReader::new(ReadBound::HighWatermark);
-    let _registration = source.register_reader(&reader);
+    let changed = Arc::new(Notify::new());
+    let _registration = source.register(&changed);
 
     // A remote read does not wait for its download, so it is repeated until the data is there.
     // Failed downloads are retried too. Retention may delete records meanwhile, so the offset is
@@ -59,7 +60,7 @@ pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes
             log_failure(&source.log(), offset, &error);
             break;
         }
-        let _ = tokio::time::timeout(DOWNLOAD_RETRY, reader.woken()).await;
+        let _ = tokio::time::timeout(DOWNLOAD_RETRY, changed.notified()).await;
     }
 
     Bytes::new()

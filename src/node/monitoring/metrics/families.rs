@@ -79,7 +79,7 @@ families! {
         "Produced batches that failed for a reason other than size, corruption or a leader change.";
     FETCH_REQUESTS Meter ["topic"]
         "kafka.server:type=BrokerTopicMetrics,name=TotalFetchRequestsPerSec"
-        "Fetched partitions. Each partition of a response counts.";
+        "Partitions that fetches have read. A fetch session skips its idle partitions.";
     FETCH_FAILURES Meter ["topic"]
         "kafka.server:type=BrokerTopicMetrics,name=FailedFetchRequestsPerSec"
         "Fetched partitions that failed with an unexpected error.";

@@ -544,6 +544,12 @@ impl Isr {
         &self.members
     }
 
+    /// Returns whether a follower is in the ISR, and its log is known to end at `log_end`.
+    pub fn is_member_at(&self, id: i32, log_end: i64) -> bool {
+        let follower = self.follower(id);
+        self.members.contains(&id) && follower.is_some_and(|follower| follower.log_end == log_end)
+    }
+
     /// Returns the lowest log start offset of this replica and the followers that are alive.
     pub fn low_watermark(&self, own_log_start: i64, is_alive: impl Fn(i32) -> bool) -> i64 {
         self.followers

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use ottla_base::ids::DIRECTORY_LOST;
 use ottla_metadata::controller::{AlterPartition, AlterPartitionResult};
-use ottla_storage::{LogPrefix, ReadResult};
+use ottla_storage::LogPrefix;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{Leadership, Partition, Role, check_epoch};
 use crate::error::ReplicaError;
 use crate::partition::isr::{FollowerFetch, IsrChangeResult};
-use crate::partition::purgatory::{Change, PartitionWatcher, Registration};
+use crate::partition::purgatory::Change;
 use crate::replication::TOMBSTONES_RETAINED_MS;
 
 impl Partition {
@@ -121,31 +121,12 @@ impl Partition {
         self.repair.catch_up_reads.clear();
     }
 
-    /// Reports changes after the read with this `result` to `watcher`, so that the follower's fetch
-    /// session need not read this partition again until it changes.
-    ///
-    /// Returns `None` if the next fetch must read it anyway: the partition has changed already, or
-    /// the follower is not in the ISR, which it can join only through such a read.
-    pub fn watch_for_follower(
-        &self,
-        watcher: &Arc<PartitionWatcher>,
-        replica_id: i32,
-        leader_epoch: i32,
-        result: &ReadResult,
-    ) -> Option<Registration> {
-        // Register before the check, so that no change in between is lost.
-        let registration = self.waiters.register_watcher(watcher, self.id);
-
+    /// Returns whether a follower is in the ISR, and its last fetch had this offset. Another fetch
+    /// with that offset then changes only the time at which the follower was last caught up.
+    pub fn is_in_sync_at(&self, replica_id: i32, fetch_offset: i64) -> bool {
         let role = self.read_role();
-        let log = self.log.load();
-        let leadership = role.leadership().ok()?;
-        let is_unchanged = leadership.epoch == leader_epoch
-            && log.log_end_offset() == result.log_end_offset
-            && log.high_watermark() == result.high_watermark
-            && log.log_start_offset() == result.log_start_offset;
-        let is_in_sync = leadership.isr.lock().members().contains(&replica_id);
-
-        (is_unchanged && is_in_sync).then_some(registration)
+        role.leadership()
+            .is_ok_and(|leadership| leadership.isr.lock().is_member_at(replica_id, fetch_offset))
     }
 
     /// Requests the removal of followers that have fallen behind from the ISR. If all are in sync,

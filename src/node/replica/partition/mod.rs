@@ -48,7 +48,9 @@ use tokio::time::Instant;
 
 use self::group_commit::{GroupCommit, Round, Syncers};
 use self::isr::{Isr, LeaderEnd};
-use self::purgatory::{Change, DelayedRequests, Purgatory, Registration, WaitingReader};
+use self::purgatory::{
+    Change, DelayedRequests, PartitionVersion, PartitionWatcher, Purgatory, Registration,
+};
 use self::role::{Leadership, Role, check_epoch};
 use self::stall::Stall;
 use crate::error::ReplicaError;
@@ -533,7 +535,7 @@ impl Partition {
         }
 
         // Waiting readers receive the batch from memory. The append consumes it, so clone it first.
-        let shared_batch = self.waiters.has_readers().then(|| batch.clone());
+        let shared_batch = self.waiters.is_watched().then(|| batch.clone());
         let info = log.append_as_leader(batch, leadership.epoch, origin, now_ms)?;
         debug_assert_eq!(
             info.leader_epoch, leadership.epoch,
@@ -793,9 +795,20 @@ impl Partition {
         self.waiters.register(waiter)
     }
 
-    /// Like [`Self::register`], for readers that send appended records to clients.
-    pub fn register_reader(&self, reader: &Arc<WaitingReader>) -> Registration {
-        self.waiters.register_reader(reader)
+    /// Returns the current version. A read after this call shows all changes up to that version.
+    pub fn version(&self) -> PartitionVersion {
+        self.waiters.version()
+    }
+
+    /// Reports a change after `version` to `watcher`, with the number `slot`, unless the
+    /// registration is dropped before.
+    pub fn watch(
+        &self,
+        watcher: &Arc<PartitionWatcher>,
+        slot: usize,
+        version: PartitionVersion,
+    ) -> Registration {
+        self.waiters.watch(watcher, slot, version)
     }
 
     /// Returns the state of the producers that have written to this partition.

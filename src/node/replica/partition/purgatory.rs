@@ -10,10 +10,14 @@
 //! change between the check and the wait leaves a permit in the `Notify`, and the wait returns
 //! immediately.
 //!
+//! Fetches have many partitions, of which few change. They use a [`PartitionWatcher`], which lists
+//! the changed ones. A fetch reads a partition first, and registers only if it has to. It passes
+//! the [`PartitionVersion`] from before the read, so that no change in between is lost.
+//!
 //! A fetch that waits at the log end is about to send the next batch. Therefore an append passes
-//! the batch to it in memory ([`WaitingReader`]): locating it in the file and reading it back would
-//! take longer than the rest of the fetch. This is only an optimization. A reader that receives no
-//! batch, or not the one it needs, reads from the log.
+//! the batch to it in memory: locating it in the file and reading it back would take longer than
+//! the rest of the fetch. This is only an optimization. A fetch that receives no batch, or not the
+//! one it needs, reads from the log.
 //!
 //! After a small append, the fetches of the followers wake each other in a *chain*. The append
 //! links the waiting fetches into a list and wakes only its head. Each fetch wakes the next one
@@ -21,8 +25,8 @@
 //! threads for them, which takes more CPU time than sending the responses in sequence.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 use ottla_base::TopicIdPartition;
 use ottla_storage::ReadBound;
@@ -38,10 +42,16 @@ const CHAINED_BYTES_MAX: usize = 32 << 10;
 #[derive(Debug, Default)]
 pub struct Purgatory {
     list: Mutex<Vec<Waiter>>,
-    /// Number of waiters in `list` that receive batches. An outdated value is harmless, because
-    /// readers that receive no batch read from the log.
-    readers: AtomicUsize,
+    /// Number of changes so far. Advances while `list` is locked.
+    version: AtomicUsize,
+    /// Number of watches in `list`. An outdated value is harmless, because fetches that receive no
+    /// batch read from the log.
+    watch_count: AtomicUsize,
 }
+
+/// Identifies the state of a partition between two changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PartitionVersion(usize);
 
 /// An entry of a [`Purgatory`].
 #[derive(Clone, Debug)]
@@ -50,10 +60,16 @@ enum Waiter {
     Any(Arc<Notify>),
     /// Waits until the high watermark has passed this offset.
     Commit(Arc<Notify>, i64),
-    /// Waits for records that it can read.
-    Reader(Arc<WaitingReader>),
-    /// Records that the partition with this id has changed, and notifies its reader.
-    Watcher(Arc<PartitionWatcher>, TopicIdPartition),
+    Watch(Watch),
+}
+
+/// Reports the next change of a partition to a watcher.
+#[derive(Clone, Debug)]
+struct Watch {
+    watcher: Arc<PartitionWatcher>,
+    slot: usize,
+    /// Whether a follower's watch has reported a new high watermark. It then waits for an append.
+    has_reported: bool,
 }
 
 /// What has changed in a partition.
@@ -76,75 +92,36 @@ impl Change<'_> {
     };
 }
 
-/// A fetch that waits for records to send to its client.
+/// Collects the changed partitions of a fetch, or of all fetches of a session. Only one task may
+/// wait for it at a time.
 #[derive(Debug)]
-pub struct WaitingReader {
-    /// The offset up to which the fetch may read. Followers read up to the log end.
+pub struct PartitionWatcher {
+    /// The offset up to which the fetches may read. Followers read up to the log end.
     bound: ReadBound,
     wakeup: Notify,
-    state: Mutex<ReaderState>,
+    state: Mutex<WatcherState>,
 }
 
 #[derive(Debug, Default)]
-struct ReaderState {
-    /// The batch that was appended last, until the reader takes it.
-    batch: Option<NewBatch>,
-    /// Whether [`WaitingReader::woken`] is in progress. Only then may the reader join a chain. At
-    /// other times it may be waiting for a disk, and would delay the readers after it.
+struct WatcherState {
+    changed: Vec<ChangedPartition>,
+    /// Whether one of the `changed` partitions may have records or an error to send.
+    is_ready: bool,
+    /// Whether [`PartitionWatcher::ready`] is in progress. Only then may the watcher keep batches
+    /// or join a chain. At other times its fetch may be waiting for a disk, or its session may have
+    /// been abandoned.
     is_waiting: bool,
-    /// The reader that this one wakes when its wait ends.
-    next: Option<Arc<WaitingReader>>,
+    /// The watcher that this one wakes when its wait ends.
+    next: Option<Arc<PartitionWatcher>>,
 }
 
-/// A wait in progress. It wakes the next reader of the chain however it ends, also by a timeout or
-/// a closed connection.
-struct Wait<'a>(&'a WaitingReader);
-
-impl Drop for Wait<'_> {
-    fn drop(&mut self) {
-        let mut state = self.0.state.lock();
-        state.is_waiting = false;
-        if let Some(next) = state.next.take() {
-            next.wake();
-        }
-    }
-}
-
-/// The chain that one change builds, as a linked list. A reader joins at the front: the previous
-/// head becomes its [`ReaderState::next`], and the reader becomes the head.
-#[derive(Default)]
-struct Chain {
-    /// The first reader, which is woken after the chain is complete.
-    head: Option<Arc<WaitingReader>>,
-}
-
-impl Chain {
-    /// Returns whether a reader in this state can become the head.
-    fn accepts(&self, reader: &ReaderState) -> bool {
-        if !reader.is_waiting {
-            return false;
-        }
-
-        let Some(successor) = &reader.next else {
-            return true;
-        };
-
-        // The reader is still in the chain of an earlier append. Joining overwrites that link and
-        // would leave its successor asleep, unless the new link is the same. It is the same when a
-        // Produce request appends to several partitions, and each append builds the same chain.
-        self.head
-            .as_ref()
-            .is_some_and(|head| Arc::ptr_eq(successor, head))
-    }
-}
-
-/// Collects the partitions of a follower's fetch session that change, so that the next fetch can
-/// skip the others. Unlike a reader, it stays registered between the fetches of the session.
-#[derive(Debug, Default)]
-pub struct PartitionWatcher {
-    changed: Mutex<HashSet<TopicIdPartition>>,
-    /// The current fetch of the session, if there is one.
-    reader: Mutex<Weak<WaitingReader>>,
+/// A partition that has changed since it was read.
+#[derive(Debug)]
+pub struct ChangedPartition {
+    /// The number with which the partition was watched.
+    pub slot: usize,
+    /// The appended batch, if the fetch was waiting for it.
+    pub new_batch: Option<Box<NewBatch>>,
 }
 
 /// A newly appended batch and its partition.
@@ -154,8 +131,31 @@ pub struct NewBatch {
     pub batch: ValidBatch,
 }
 
-impl WaitingReader {
-    /// Creates a reader that is woken when `bound` advances.
+/// A wait in progress. It wakes the next watcher of the chain however it ends, also by a timeout or
+/// a closed connection.
+struct Wait<'a>(&'a PartitionWatcher);
+
+impl Drop for Wait<'_> {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.is_waiting = false;
+        if let Some(next) = state.next.take() {
+            next.wakeup.notify_one();
+        }
+    }
+}
+
+/// The tasks that one change wakes.
+#[derive(Default)]
+struct Wakeups {
+    is_any: bool,
+    /// The first watcher of the chain, which is woken after the chain is complete. A watcher joins
+    /// at the front: the previous head becomes its [`WatcherState::next`].
+    chain_head: Option<Arc<PartitionWatcher>>,
+}
+
+impl PartitionWatcher {
+    /// Creates a watcher that becomes ready when `bound` advances.
     pub fn new(bound: ReadBound) -> Arc<Self> {
         Arc::new(Self {
             bound,
@@ -164,74 +164,59 @@ impl WaitingReader {
         })
     }
 
-    /// Wakes the reader although no partition has changed.
-    pub fn wake(&self) {
-        self.wakeup.notify_one();
-    }
-
-    /// Waits until one of the partitions changes. Returns the batch that was appended last, if it
-    /// was passed on.
-    pub async fn woken(&self) -> Option<NewBatch> {
-        self.state.lock().is_waiting = true;
-        let _wait = Wait(self);
-
-        self.wakeup.notified().await;
-        self.state.lock().batch.take()
-    }
-
-    /// Wakes the reader or adds it to the chain. Returns false, and does neither, if the change
-    /// makes no records readable for this reader.
-    fn notify(self: &Arc<Self>, change: Change<'_>, chain: &mut Chain) -> bool {
-        let is_readable = match self.bound {
-            ReadBound::LogEnd => change.is_append,
-            ReadBound::HighWatermark | ReadBound::LastStable => change.high_watermark.is_some(),
-        };
-        if !is_readable {
-            return false;
+    /// Waits until a changed partition may have records or an error to send. May return earlier.
+    pub async fn ready(&self) {
+        if let Some(_wait) = self.start_wait() {
+            self.wakeup.notified().await;
         }
-
-        match change.batch {
-            Some(batch) => self.deliver(batch, chain),
-            None => self.wake(),
-        }
-        true
     }
 
-    /// Stores the batch, and then inserts this reader at the front of the chain or wakes it.
-    fn deliver(self: &Arc<Self>, new: &NewBatch, chain: &mut Chain) {
+    /// Returns `None` if the watcher is ready already.
+    fn start_wait(&self) -> Option<Wait<'_>> {
         let mut state = self.state.lock();
-        state.batch = Some(new.clone());
+        state.is_waiting = !state.is_ready;
+        state.is_waiting.then(|| Wait(self))
+    }
 
+    /// Returns the partitions that have changed since the previous call. One may occur twice.
+    pub fn take_changed(&self) -> Vec<ChangedPartition> {
+        let mut state = self.state.lock();
+        state.is_ready = false;
+        std::mem::take(&mut state.changed)
+    }
+
+    /// Records a change that the next response must contain, but that ends no wait.
+    fn report(&self, slot: usize) {
+        self.state.lock().changed.push(ChangedPartition {
+            slot,
+            new_batch: None,
+        });
+    }
+
+    /// Records a change, and wakes the waiting fetch or adds it to the chain.
+    fn report_ready(
+        self: &Arc<Self>,
+        slot: usize,
+        batch: Option<&NewBatch>,
+        wakeups: &mut Wakeups,
+    ) {
+        let mut state = self.state.lock();
+        let new_batch = batch.filter(|_| state.is_waiting).cloned().map(Box::new);
+        state.changed.push(ChangedPartition { slot, new_batch });
+
+        // Only the first change ends the wait, so a watcher is in one chain at most.
+        let was_ready = std::mem::replace(&mut state.is_ready, true);
+        if was_ready || !state.is_waiting {
+            return;
+        }
+
+        wakeups.is_any = true;
         let is_follower = self.bound == ReadBound::LogEnd;
-        let is_small = new.batch.size_bytes() <= CHAINED_BYTES_MAX;
-        if is_follower && is_small && chain.accepts(&state) {
-            state.next = chain.head.replace(self.clone());
+        if is_follower && batch.is_some_and(|new| new.batch.size_bytes() <= CHAINED_BYTES_MAX) {
+            state.next = wakeups.chain_head.replace(self.clone());
         } else {
             drop(state);
-            self.wake();
-        }
-    }
-}
-
-impl PartitionWatcher {
-    /// Passes later changes to this reader, as if it were registered with the partitions.
-    pub fn set_reader(&self, reader: &Arc<WaitingReader>) {
-        *self.reader.lock() = Arc::downgrade(reader);
-    }
-
-    /// Returns the partitions that have changed since the previous call.
-    pub fn take_changed(&self) -> HashSet<TopicIdPartition> {
-        std::mem::take(&mut self.changed.lock())
-    }
-
-    /// Records the change, and passes it on to the reader. Returns whether that wakes the reader.
-    fn notify(&self, partition: TopicIdPartition, change: Change<'_>, chain: &mut Chain) -> bool {
-        self.changed.lock().insert(partition);
-
-        let reader = self.reader.lock().upgrade();
-        match reader {
-            Some(reader) => reader.notify(change, chain),
-            None => false,
+            self.wakeup.notify_one();
         }
     }
 }
@@ -251,25 +236,7 @@ impl Purgatory {
         self.add(Waiter::Commit(waiter.clone(), offset))
     }
 
-    /// Like [`Self::register`], for a reader that also receives appended batches.
-    pub(crate) fn register_reader(self: &Arc<Self>, reader: &Arc<WaitingReader>) -> Registration {
-        self.add(Waiter::Reader(reader.clone()))
-    }
-
-    /// Reports changes to `watcher` with the id `partition`. The registration ends by itself after
-    /// the first append or call of `wake`.
-    pub(crate) fn register_watcher(
-        self: &Arc<Self>,
-        watcher: &Arc<PartitionWatcher>,
-        partition: TopicIdPartition,
-    ) -> Registration {
-        self.add(Waiter::Watcher(watcher.clone(), partition))
-    }
-
     fn add(self: &Arc<Self>, waiter: Waiter) -> Registration {
-        if waiter.receives_batches() {
-            self.readers.fetch_add(1, Ordering::Relaxed);
-        }
         self.list.lock().push(waiter.clone());
 
         Registration {
@@ -278,11 +245,47 @@ impl Purgatory {
         }
     }
 
-    fn uncount_reader(&self) {
-        let previous = self.readers.fetch_sub(1, Ordering::Relaxed);
+    pub(crate) fn version(&self) -> PartitionVersion {
+        PartitionVersion(self.version.load(Ordering::Acquire))
+    }
+
+    /// Reports the changes after `version` that a response shows to `watcher`, with the number
+    /// `slot`.
+    ///
+    /// The registration ends by itself when it makes the watcher ready. An abandoned session
+    /// therefore slows down only one append.
+    pub(crate) fn watch(
+        self: &Arc<Self>,
+        watcher: &Arc<PartitionWatcher>,
+        slot: usize,
+        version: PartitionVersion,
+    ) -> Registration {
+        let waiter = Waiter::Watch(Watch {
+            watcher: watcher.clone(),
+            slot,
+            has_reported: false,
+        });
+
+        let mut list = self.list.lock();
+        if self.version() == version {
+            list.push(waiter.clone());
+            self.watch_count.fetch_add(1, Ordering::Relaxed);
+        } else {
+            watcher.report_ready(slot, None, &mut Wakeups::default());
+        }
+        drop(list);
+
+        Registration {
+            waiters: self.clone(),
+            waiter,
+        }
+    }
+
+    fn uncount_watch(&self) {
+        let previous = self.watch_count.fetch_sub(1, Ordering::Relaxed);
         debug_assert!(
             previous > 0,
-            "a reader must be counted while it is in the list"
+            "a watch must be counted while it is in the list"
         );
     }
 
@@ -291,39 +294,35 @@ impl Purgatory {
         self.list.lock().len()
     }
 
-    /// Returns whether a waiter would receive an appended batch.
-    pub fn has_readers(&self) -> bool {
-        self.readers.load(Ordering::Relaxed) > 0
+    /// Returns whether a waiter may receive an appended batch.
+    pub fn is_watched(&self) -> bool {
+        self.watch_count.load(Ordering::Relaxed) > 0
     }
 
-    /// Wakes all waiters. Returns false if there are none.
+    /// Wakes all waiters. Returns whether a task was woken.
     pub fn wake(&self) -> bool {
         self.wake_for(Change::ANY)
     }
 
     /// Wakes the waiters that depend on the change. Returns whether a task was woken.
     pub(crate) fn wake_for(&self, change: Change<'_>) -> bool {
-        let mut has_woken = false;
-        let mut chain = Chain::default();
+        let mut wakeups = Wakeups::default();
 
-        // This runs for every append, so one pass both notifies the waiters and removes the
-        // watchers.
-        self.list.lock().retain(|waiter| {
-            has_woken |= waiter.notify(change, &mut chain);
-
-            // The watcher has now marked this partition as changed, so further reports would add
-            // nothing. Remove it, because its fetch session may have been abandoned.
-            let is_finished_watcher = change.is_append && matches!(waiter, Waiter::Watcher(..));
-            if is_finished_watcher {
-                self.uncount_reader();
+        let mut list = self.list.lock();
+        self.version.fetch_add(1, Ordering::Release);
+        list.retain_mut(|waiter| {
+            let is_finished = waiter.notify(change, &mut wakeups);
+            if is_finished {
+                self.uncount_watch();
             }
-            !is_finished_watcher
+            !is_finished
         });
+        drop(list);
 
-        if let Some(head) = chain.head {
-            head.wake();
+        if let Some(head) = wakeups.chain_head {
+            head.wakeup.notify_one();
         }
-        has_woken
+        wakeups.is_any
     }
 }
 
@@ -332,8 +331,8 @@ impl Purgatory {
 pub struct DelayedRequests {
     /// Writes that wait for replicas. A write waits for one partition at a time.
     pub writes: usize,
-    /// Addresses of the readers.
-    readers: HashSet<usize>,
+    /// Addresses of the watchers whose fetches are waiting.
+    watchers: HashSet<usize>,
 }
 
 impl DelayedRequests {
@@ -341,25 +340,18 @@ impl DelayedRequests {
     pub(super) fn add(&mut self, purgatory: &Purgatory) {
         for waiter in purgatory.list.lock().iter() {
             match waiter {
-                Waiter::Any(_) => {}
                 Waiter::Commit(..) => self.writes += 1,
-                Waiter::Reader(reader) => self.add_reader(reader),
-                Waiter::Watcher(watcher, _) => {
-                    if let Some(reader) = watcher.reader.lock().upgrade() {
-                        self.add_reader(&reader);
-                    }
+                Waiter::Watch(Watch { watcher, .. }) if watcher.state.lock().is_waiting => {
+                    self.watchers.insert(Arc::as_ptr(watcher).addr());
                 }
+                Waiter::Any(_) | Waiter::Watch(_) => {}
             }
         }
     }
 
-    fn add_reader(&mut self, reader: &Arc<WaitingReader>) {
-        self.readers.insert(Arc::as_ptr(reader).addr());
-    }
-
     /// Returns the number of waiting fetches. A fetch of several partitions counts once.
     pub fn fetches(&self) -> usize {
-        self.readers.len()
+        self.watchers.len()
     }
 }
 
@@ -373,40 +365,30 @@ pub struct Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut list = self.waiters.list.lock();
-        // A watcher is no longer in the list after an append.
+        // A finished watch is no longer in the list.
         let Some(index) = list.iter().position(|waiter| waiter.is(&self.waiter)) else {
             return;
         };
 
-        let removed = list.swap_remove(index);
-        if removed.receives_batches() {
-            self.waiters.uncount_reader();
+        if let Waiter::Watch(_) = list.swap_remove(index) {
+            self.waiters.uncount_watch();
         }
     }
 }
 
 impl Waiter {
-    /// Passes the change on if this waiter depends on it. Returns whether that wakes a task.
-    fn notify(&self, change: Change<'_>, chain: &mut Chain) -> bool {
-        match self {
-            Self::Any(waiter) => {
-                waiter.notify_one();
-                true
-            }
-            Self::Commit(waiter, offset) => {
-                let is_committed = change.high_watermark.is_some_and(|end| end > *offset);
-                if is_committed {
-                    waiter.notify_one();
-                }
-                is_committed
-            }
-            Self::Reader(reader) => reader.notify(change, chain),
-            Self::Watcher(watcher, partition) => watcher.notify(*partition, change, chain),
-        }
-    }
+    /// Passes the change on if this waiter depends on it. Returns whether it is a finished watch.
+    fn notify(&mut self, change: Change<'_>, wakeups: &mut Wakeups) -> bool {
+        let task = match self {
+            Self::Watch(watch) => return watch.notify(change, wakeups),
+            Self::Any(task) => task,
+            Self::Commit(task, offset) if change.high_watermark > Some(*offset) => task,
+            Self::Commit(..) => return false,
+        };
 
-    fn receives_batches(&self) -> bool {
-        matches!(self, Self::Reader(_) | Self::Watcher(..))
+        task.notify_one();
+        wakeups.is_any = true;
+        false
     }
 
     /// Returns whether both entries notify the same waiter.
@@ -415,9 +397,30 @@ impl Waiter {
             (Self::Any(one), Self::Any(other)) | (Self::Commit(one, _), Self::Commit(other, _)) => {
                 Arc::ptr_eq(one, other)
             }
-            (Self::Watcher(one, _), Self::Watcher(other, _)) => Arc::ptr_eq(one, other),
-            (Self::Reader(one), Self::Reader(other)) => Arc::ptr_eq(one, other),
+            (Self::Watch(one), Self::Watch(other)) => {
+                Arc::ptr_eq(&one.watcher, &other.watcher) && one.slot == other.slot
+            }
             _ => false,
         }
+    }
+}
+
+impl Watch {
+    /// Reports the change if a response shows it. Returns whether the watcher has become ready.
+    fn notify(&mut self, change: Change<'_>, wakeups: &mut Wakeups) -> bool {
+        let has_new_high_watermark = change.high_watermark.is_some();
+        let is_ready = match self.watcher.bound {
+            ReadBound::LogEnd => change.is_append,
+            ReadBound::HighWatermark | ReadBound::LastStable => has_new_high_watermark,
+        };
+
+        if is_ready {
+            self.watcher.report_ready(self.slot, change.batch, wakeups);
+        } else if has_new_high_watermark && !self.has_reported {
+            // A follower learns the high watermark with its next response.
+            self.watcher.report(self.slot);
+            self.has_reported = true;
+        }
+        is_ready
     }
 }

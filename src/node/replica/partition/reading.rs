@@ -203,8 +203,10 @@ fn read_for_replica(
         return Ok(log.empty_result(&options));
     }
 
+    // The correction below changes the file, so the batches must be sent from there.
     let result = log.read(&ReadOptions {
         verify: true,
+        copy_bytes_max: 0,
         ..options
     })?;
 

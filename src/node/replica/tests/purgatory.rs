@@ -1,6 +1,5 @@
 //! Tests of the purgatory. `loom_tests` covers concurrent appends and waits.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +9,7 @@ use ottla_base::TopicIdPartition;
 use ottla_storage::ReadBound;
 use tokio::sync::Notify;
 
-use crate::partition::purgatory::{Change, NewBatch, Purgatory, Registration, WaitingReader};
+use crate::partition::purgatory::{Change, NewBatch, PartitionWatcher, Purgatory, Registration};
 use crate::test_node::{TOPIC_ID, batch};
 
 const SOON: Duration = Duration::from_millis(1);
@@ -28,24 +27,68 @@ fn committed(high_watermark: i64) -> Change<'static> {
     }
 }
 
-#[test]
-fn watchers_of_abandoned_sessions_do_not_slow_down_later_appends() {
-    let waiters = Arc::new(Purgatory::default());
-    let watcher = Arc::default();
+fn watch(waiters: &Arc<Purgatory>, bound: ReadBound) -> (Arc<PartitionWatcher>, Registration) {
+    let watcher = PartitionWatcher::new(bound);
+    let registration = waiters.watch(&watcher, 7, waiters.version());
+    (watcher, registration)
+}
+
+fn append(waiters: &Purgatory, records: usize) {
     let partition = TopicIdPartition {
         topic_id: TOPIC_ID,
         partition: 0,
     };
-    let registration = waiters.register_watcher(&watcher, partition);
+    let batch = batch(records);
+    waiters.wake_for(Change {
+        batch: Some(&NewBatch { partition, batch }),
+        ..APPEND
+    });
+}
 
-    for (change, is_kept) in [(committed(1), true), (APPEND, false)] {
-        waiters.wake_for(change);
-        assert_eq!(watcher.take_changed(), HashSet::from([partition]));
-        assert_eq!(waiters.waiter_count(), usize::from(is_kept));
+#[test]
+fn watchers_of_abandoned_sessions_do_not_slow_down_later_appends() {
+    // For each change: the number of reports, whether the watcher is ready, and whether it is still
+    // registered.
+    let follower = [
+        (committed(1), (1, false, true)),
+        (committed(2), (0, false, true)),
+        (APPEND, (1, true, false)),
+        (Change::ANY, (0, false, false)),
+    ];
+    let consumer = [
+        (APPEND, (0, false, true)),
+        (APPEND, (0, false, true)),
+        (committed(1), (1, true, false)),
+        (committed(2), (0, false, false)),
+    ];
+
+    for (bound, steps) in [
+        (ReadBound::LogEnd, follower),
+        (ReadBound::LastStable, consumer),
+    ] {
+        let waiters = Arc::new(Purgatory::default());
+        let (watcher, _registration) = watch(&waiters, bound);
+
+        for (change, expected) in steps {
+            waiters.wake_for(change);
+            let is_ready = watcher.ready().now_or_never().is_some();
+            let report_count = watcher.take_changed().len();
+            assert_eq!((report_count, is_ready, waiters.is_watched()), expected);
+            assert_eq!(waiters.waiter_count(), usize::from(waiters.is_watched()));
+        }
     }
+}
 
-    drop(registration);
-    assert!(!waiters.has_readers());
+#[test]
+fn a_change_between_a_read_and_its_watch_is_reported() {
+    let waiters = Arc::new(Purgatory::default());
+    let watcher = PartitionWatcher::new(ReadBound::HighWatermark);
+    let version = waiters.version();
+
+    waiters.wake_for(committed(1));
+    let _registration = waiters.watch(&watcher, 7, version);
+    assert!(watcher.ready().now_or_never().is_some());
+    assert_eq!(watcher.take_changed()[0].slot, 7);
 }
 
 /// Otherwise, each append would poll all produce requests that wait for the followers.
@@ -55,13 +98,7 @@ fn waiters_are_woken_only_by_the_changes_that_they_depend_on() {
     let woken = |_registration: Registration| {
         [APPEND, committed(7), committed(8), Change::ANY].map(|change| waiters.wake_for(change))
     };
-    let reader = |bound| waiters.register_reader(&WaitingReader::new(bound));
 
-    assert_eq!(woken(reader(ReadBound::LogEnd)), [true, false, false, true]);
-    assert_eq!(
-        woken(reader(ReadBound::LastStable)),
-        [false, true, true, true]
-    );
     assert_eq!(
         woken(waiters.register_commit(&Arc::default(), 7)),
         [false, false, true, true]
@@ -97,65 +134,47 @@ async fn waiters_are_notified_of_all_their_partitions() {
     assert!(tokio::time::timeout(SOON, two.notified()).await.is_ok());
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_reader_is_handed_the_last_batch_once() {
-    let waiters = Arc::new(Purgatory::default());
-    let reader = WaitingReader::new(ReadBound::LogEnd);
+/// A session between its fetches must not keep the buffers of Produce requests.
+#[test]
+fn only_a_waiting_fetch_receives_the_batch() {
+    for is_waiting in [false, true] {
+        let waiters = Arc::new(Purgatory::default());
+        let (watcher, _registration) = watch(&waiters, ReadBound::LogEnd);
+        let mut ready = watcher.ready().boxed();
+        if is_waiting {
+            assert!(!is_woken(&mut ready));
+        }
 
-    assert!(!waiters.has_readers());
-    let registration = waiters.register_reader(&reader);
-    assert!(waiters.has_readers());
+        append(&waiters, 1);
+        append(&waiters, 2);
+        assert!(is_woken(&mut ready));
 
-    for records in [1, 2] {
-        let partition = TopicIdPartition {
-            topic_id: TOPIC_ID,
-            partition: 0,
-        };
-        let batch = batch(records);
-        waiters.wake_for(Change {
-            batch: Some(&NewBatch { partition, batch }),
-            ..APPEND
-        });
+        let [changed] = <[_; 1]>::try_from(watcher.take_changed()).unwrap();
+        let received = changed.new_batch.map(|new| new.batch);
+        assert_eq!(received, is_waiting.then(|| batch(1)));
     }
-    assert_eq!(reader.woken().await.unwrap().batch, batch(2));
-
-    waiters.wake();
-    assert!(reader.woken().await.is_none());
-
-    drop(registration);
-    assert!(!waiters.has_readers() && !waiters.wake());
 }
 
 /// Registers three followers, and appends a small batch while the first `waiting` of them wait.
-fn append_for_followers(waiting: usize) -> Vec<BoxFuture<'static, Option<NewBatch>>> {
+fn append_for_followers(waiting: usize) -> Vec<BoxFuture<'static, ()>> {
     let waiters = Arc::new(Purgatory::default());
     let wait = |_| {
-        let reader = WaitingReader::new(ReadBound::LogEnd);
-        let registration = waiters.register_reader(&reader);
+        let (watcher, registration) = watch(&waiters, ReadBound::LogEnd);
         async move {
-            let batch = reader.woken().await;
+            watcher.ready().await;
             drop(registration);
-            batch
         }
         .boxed()
     };
     let mut waits: Vec<_> = (0..3).map(wait).collect();
     assert!(!waits.iter_mut().take(waiting).any(is_woken));
 
-    let partition = TopicIdPartition {
-        topic_id: TOPIC_ID,
-        partition: 0,
-    };
-    let batch = batch(1);
-    waiters.wake_for(Change {
-        batch: Some(&NewBatch { partition, batch }),
-        ..APPEND
-    });
+    append(&waiters, 1);
     waits
 }
 
-fn is_woken(wait: &mut BoxFuture<'_, Option<NewBatch>>) -> bool {
-    wait.now_or_never().flatten().is_some()
+fn is_woken(wait: &mut BoxFuture<'_, ()>) -> bool {
+    wait.now_or_never().is_some()
 }
 
 #[test]

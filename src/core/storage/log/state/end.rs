@@ -1,5 +1,4 @@
-//! Log end as seen by readers: next offset, its position, and the position of the last batch,
-//! always consistent.
+//! Log end as seen by readers: next offset and its position, always consistent.
 //!
 //! It is a sequence lock: the writer makes the version odd, changes the fields, and makes the
 //! version even again. Readers retry if the version is odd or has changed. Only one thread writes
@@ -15,37 +14,18 @@ pub(crate) struct End {
     pub offset: i64,
     pub segment_base: i64,
     pub position: u64,
-    /// The last appended batch. Most reads at the end of the log request it, so they do not need
-    /// the index.
-    pub last: LastBatch,
 }
 
 impl End {
-    /// Returns the end of a log with these segments, whose last batch is not known.
+    /// Returns the end of a log with these segments.
     pub fn of(segments: &Segments, offset: i64) -> Self {
         let active = segments.last();
         Self {
             offset,
             segment_base: active.map_or(0, |active| active.base_offset()),
             position: active.map_or(0, |active| active.size_bytes()),
-            last: LastBatch::UNKNOWN,
         }
     }
-}
-
-/// First offset and position of a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LastBatch {
-    pub offset: i64,
-    pub position: u64,
-}
-
-impl LastBatch {
-    /// Matches no read, because its offset is above all others.
-    pub const UNKNOWN: Self = Self {
-        offset: i64::MAX,
-        position: u64::MAX,
-    };
 }
 
 /// An [`End`] that readers load without a lock.
@@ -55,8 +35,6 @@ pub(super) struct LogEnd {
     offset: AtomicI64,
     segment_base: AtomicI64,
     position: AtomicU64,
-    last_offset: AtomicI64,
-    last_position: AtomicU64,
 }
 
 impl LogEnd {
@@ -66,8 +44,6 @@ impl LogEnd {
             offset: AtomicI64::new(end.offset),
             segment_base: AtomicI64::new(end.segment_base),
             position: AtomicU64::new(end.position),
-            last_offset: AtomicI64::new(end.last.offset),
-            last_position: AtomicU64::new(end.last.position),
         }
     }
 
@@ -84,9 +60,6 @@ impl LogEnd {
         self.offset.store(end.offset, Ordering::Relaxed);
         self.segment_base.store(end.segment_base, Ordering::Relaxed);
         self.position.store(end.position, Ordering::Relaxed);
-        self.last_offset.store(end.last.offset, Ordering::Relaxed);
-        self.last_position
-            .store(end.last.position, Ordering::Relaxed);
 
         self.version.store(version + 2, Ordering::Release);
     }
@@ -99,10 +72,6 @@ impl LogEnd {
                 offset: self.offset.load(Ordering::Relaxed),
                 segment_base: self.segment_base.load(Ordering::Relaxed),
                 position: self.position.load(Ordering::Relaxed),
-                last: LastBatch {
-                    offset: self.last_offset.load(Ordering::Relaxed),
-                    position: self.last_position.load(Ordering::Relaxed),
-                },
             };
 
             fence(Ordering::Acquire);
@@ -125,10 +94,6 @@ mod tests {
             offset: n,
             segment_base: n * 2,
             position: n as u64 * 3,
-            last: LastBatch {
-                offset: n * 4,
-                position: n as u64 * 5,
-            },
         };
         let end = Arc::new(LogEnd::new(at(0)));
 

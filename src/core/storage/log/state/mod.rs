@@ -17,7 +17,7 @@ mod writer;
 pub(super) use checkpoints::CheckpointEntries;
 pub(crate) use compaction::{CompactionClaim, CompactionState};
 pub(super) use damage::Damage;
-pub(super) use end::{End, LastBatch};
+pub(super) use end::End;
 pub(super) use epochs::LeaderEpochs;
 pub(super) use flush::FlushState;
 pub(super) use gaps::Gaps;

@@ -9,7 +9,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use super::end::{End, LastBatch, LogEnd};
+use super::end::{End, LogEnd};
 use crate::producer_state::ProducerState;
 
 /// Value of `first_unstable` if no transaction limits the last stable offset.
@@ -55,10 +55,6 @@ impl Offsets {
     /// Publishes the log end. The bytes before it must be written.
     #[inline]
     pub fn set_end(&self, end: End) {
-        debug_assert!(
-            end.last == LastBatch::UNKNOWN || end.last.position < end.position,
-            "the last batch must start before the log end"
-        );
         self.end.store(end);
     }
 

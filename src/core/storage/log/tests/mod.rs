@@ -32,7 +32,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::load::Checkpointed;
-use super::state::{End, LastBatch};
 use super::*;
 use crate::batch::{self, BatchBuilder, BatchOptions, ValidBatch};
 use crate::batch_iter::BatchIter;
@@ -458,35 +457,36 @@ fn flush_messages_requests_a_flush() {
 }
 
 #[test]
-fn the_last_batch_is_found_without_the_index_and_only_where_it_is() {
+fn short_reads_at_the_log_end_return_the_bytes_of_their_range() {
     let bench = Bench::new(small());
+    let read = |offset, bound, max_bytes, copy_bytes_max| {
+        let options = ReadOptions {
+            copy_bytes_max,
+            ..ReadOptions::new(offset, max_bytes, bound)
+        };
+        let result = bench.log.read(&options).unwrap();
+        let slice = result.slice.unwrap();
+
+        let is_copied = result.in_memory.is_some();
+        let expected = is_copied.then(|| InMemory::Copy(bytes_of(&slice).into()));
+        assert_eq!(result.in_memory, expected);
+        (result.first_offset, slice.len, is_copied)
+    };
+
     for n in 0..3 {
         bench.append(n, &["a", "b"]);
     }
+    let (_, one, _) = read(4, ReadBound::LogEnd, 1000, 0);
+    let two = 2 * one;
 
-    let end = bench.log.offsets.end();
-    let segment = bench.log.segments.active().unwrap();
-    let found = |offset, end: &End| {
-        let options = ReadOptions::new(offset, 1, ReadBound::LogEnd);
-        let positioned = read::last_batch(&segment, &options, end.position, end).unwrap();
-        positioned.map(|positioned| positioned.first_offset())
-    };
+    assert_eq!(read(2, ReadBound::LogEnd, two, two), (2, two, true));
+    assert_eq!(read(2, ReadBound::LogEnd, two, two - 1), (2, two, false));
+    assert_eq!(read(2, ReadBound::LogEnd, one, two), (2, one, false));
+    assert_eq!(read(3, ReadBound::LogEnd, two, two), (2, two, false));
 
-    assert_eq!((found(4, &end), found(5, &end)), (Some(4), Some(4)));
-    assert_eq!((found(3, &end), found(6, &end)), (None, None));
-
-    // Outdated positions of the last batch, which a reader may have if the log was truncated and
-    // appended to in the meantime.
-    for (offset, position) in [
-        (3, end.last.position),
-        (4, end.last.position - 1),
-        (4, end.position),
-    ] {
-        let last = LastBatch { offset, position };
-        assert_eq!(found(5, &End { last, ..end }), None);
-    }
-
-    bench.log.truncate_to(4).unwrap();
-    assert_eq!(bench.log.offsets.end().last, LastBatch::UNKNOWN);
-    assert_eq!(read_from(&bench.log, 3, 400, ReadBound::LogEnd).len(), 1);
+    // After a truncation, the same offsets are at other positions.
+    bench.log.truncate_to(2).unwrap();
+    bench.append(3, &["a longer value", "b"]);
+    bench.append(4, &["a", "b"]);
+    assert_eq!(read(4, ReadBound::LogEnd, two, two), (4, one, true));
 }

@@ -11,6 +11,7 @@ mod sync;
 mod watch;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use campaign_size::campaign_size;
 use futures::FutureExt;
@@ -20,7 +21,8 @@ use ottla_base::TopicIdPartition;
 use ottla_storage::ReadBound;
 
 use crate::test_node::{TOPIC_ID, batch};
-use purgatory::{Change, NewBatch, Purgatory, WaitingReader};
+use purgatory::{Change, NewBatch, PartitionWatcher, Purgatory, Registration};
+use sync::AtomicUsize;
 use watch::Watch;
 
 /// Runs a model with up to `preemptions` preemptions, or one fewer in a small campaign.
@@ -86,9 +88,43 @@ fn append(partition: &Purgatory, batch: &NewBatch) {
     });
 }
 
-fn wait(reader: &Arc<WaitingReader>) -> JoinHandle<()> {
-    let reader = reader.clone();
-    thread::spawn(move || assert!(block_on(reader.woken()).is_some()))
+fn register(partition: &Arc<Purgatory>, watcher: &Arc<PartitionWatcher>) -> Registration {
+    partition.watch(watcher, 0, partition.version())
+}
+
+fn wait(watcher: &Arc<PartitionWatcher>) -> JoinHandle<()> {
+    let watcher = watcher.clone();
+    thread::spawn(move || {
+        block_on(watcher.ready());
+        assert!(!watcher.take_changed().is_empty());
+    })
+}
+
+/// A fetch reads the version and the partition, and registers only then.
+#[test]
+fn a_fetch_sees_an_append_or_is_woken_by_it() {
+    let batch = new_batch();
+    check(3, move || {
+        let partition = Arc::new(Purgatory::default());
+        let log_end = Arc::new(AtomicUsize::new(0));
+
+        let fetch = thread::spawn({
+            let partition = partition.clone();
+            let log_end = log_end.clone();
+            move || {
+                let version = partition.version();
+                if log_end.load(Ordering::Acquire) == 0 {
+                    let watcher = PartitionWatcher::new(ReadBound::LogEnd);
+                    let _registration = partition.watch(&watcher, 0, version);
+                    block_on(watcher.ready());
+                }
+            }
+        });
+        log_end.store(1, Ordering::Release);
+        append(&partition, &batch);
+
+        fetch.join().unwrap();
+    });
 }
 
 /// The second follower is the head of the chain. Its fetch may be cancelled at any time, or may not
@@ -98,14 +134,14 @@ fn a_cancelled_fetch_wakes_the_next_follower() {
     let batch = new_batch();
     check(3, move || {
         let partition = Arc::new(Purgatory::default());
-        let readers = [(); 2].map(|()| WaitingReader::new(ReadBound::LogEnd));
+        let readers = [(); 2].map(|()| PartitionWatcher::new(ReadBound::LogEnd));
         let _registrations = readers
             .each_ref()
-            .map(|reader| partition.register_reader(reader));
+            .map(|reader| register(&partition, reader));
         let [first, second] = readers;
 
         let waiting = wait(&first);
-        let cancelled = thread::spawn(move || drop(second.woken().now_or_never()));
+        let cancelled = thread::spawn(move || second.ready().now_or_never());
         append(&partition, &batch);
 
         waiting.join().unwrap();
@@ -120,9 +156,9 @@ fn concurrent_appends_wake_all_followers() {
     let batch = new_batch();
     check(2, move || {
         let [one, other] = [(); 2].map(|()| Arc::new(Purgatory::default()));
-        let [a, b] = [(); 2].map(|()| WaitingReader::new(ReadBound::LogEnd));
+        let [a, b] = [(); 2].map(|()| PartitionWatcher::new(ReadBound::LogEnd));
         let _registrations = [(&one, &a), (&one, &b), (&other, &b)]
-            .map(|(partition, reader)| partition.register_reader(reader));
+            .map(|(partition, reader)| register(partition, reader));
 
         let other_batch = batch.clone();
         let threads = [
