@@ -9,11 +9,10 @@
                                   `callgrind_annotate FILE` lists the functions
 
 Instruction counts reveal regressions of a few percent even on a busy machine. The broker is built
-with the profile `release` and runs with one worker thread, and one client sends one request at a
-time. All instructions of the broker process are counted, but not the kernel's. Runs differ by less
-than one percent, except when a large request arrives in a different number of reads, and by up to
-five percent for the fetches that wait. Workloads that exceed the limit are therefore counted again,
-and the lowest count is used.
+with the profile `release`, and one client sends one request at a time. All instructions of the
+broker process are counted, but not the kernel's. Runs differ by about one percent, except when a
+large request arrives in a different number of reads, or when periodic work falls into a workload.
+Workloads that exceed the limit are therefore counted again, and the lowest count is used.
 
 The counts depend on the compiler and the C library, whose versions are stored with them. Renew the
 file after an upgrade.
@@ -102,6 +101,9 @@ class WideFetch:
 
     The profile includes the requests of the producer. The count does not, except for what the
     fetch adds to their cost.
+
+    Every three seconds, a session reads all of its partitions, which costs about as much as a fetch
+    without a session. That is periodic work, so the requests should end before it.
     """
 
     name: str
@@ -116,7 +118,7 @@ class WideFetch:
 
             broker.discard_instructions()
             for _ in range(self.requests):
-                client.produce_later()
+                client.produce_when_idle()
             produce_instructions, _ = broker.instructions()
 
             client.start_fetching(self.uses_session)
@@ -152,8 +154,8 @@ WORKS = [
     # Fits into the socket buffer. The number of writes for a larger response depends on timing.
     fetch("fetch of 64 KiB", "middle", 2000, 1 << 16),
     KeyedProduce("keyed produce, 10 batches of 1 KiB", "keyed", 500, partitions=100, batches=10),
-    WideFetch("fetch of one new batch, 10 partitions", "narrow", 1000, partitions=10),
-    WideFetch("fetch of one new batch, 1,000 partitions", "wide", 1000, partitions=1000),
+    WideFetch("fetch of one new batch, 10 partitions", "narrow", 200, partitions=10),
+    WideFetch("fetch of one new batch, 1,000 partitions", "wide", 200, partitions=1000),
     WideFetch("fetch without a session, 1,000 partitions", "full", 100, 1000, uses_session=False),
 ]
 
@@ -163,7 +165,6 @@ def count(work_dir, keep, only):
     topic has written.
     """
     broker = CountedBroker("ottla", work_dir, None, overrides=QUIET)
-    broker.env = {"TOKIO_WORKER_THREADS": "1"}
     counted = {}
 
     broker.start()

@@ -2,11 +2,15 @@
 
 import shutil
 import subprocess
+import time
+from contextlib import suppress
+from pathlib import Path
 
 from benches.lib.side_by_side import Broker
 from compat.lib.toolchains import install_if_missing
 
 VGDB_TIMEOUT_S = 60
+IDLE_TIMEOUT_S = 60
 
 
 class CountedBroker(Broker):
@@ -45,6 +49,24 @@ class CountedBroker(Broker):
             if line.startswith("totals:"):
                 return int(line.split()[1]), path
         raise SystemExit(f"{path} has no total")
+
+    def wait_until_idle(self):
+        """Waits until all threads sleep. A request on loopback wakes a thread before `send`
+        returns, so the broker has then processed it.
+        """
+        deadline = time.monotonic() + IDLE_TIMEOUT_S
+        # A single scan can miss a thread that another one wakes meanwhile.
+        while self._has_running_thread() or self._has_running_thread():
+            if time.monotonic() > deadline:
+                raise SystemExit(f"the broker is not idle after {IDLE_TIMEOUT_S} s")
+
+    def _has_running_thread(self):
+        for thread in Path(f"/proc/{self.pid}/task").iterdir():
+            # The thread may have ended. Its state follows its name, which is in parentheses.
+            with suppress(OSError):
+                if (thread / "stat").read_text().rsplit(") ", 1)[1].startswith("R"):
+                    return True
+        return False
 
     def _tell(self, command):
         """Sends a monitor command to the running callgrind."""

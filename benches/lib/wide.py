@@ -20,9 +20,10 @@ CREATION_TIMEOUT_S = 120
 
 
 class Client:
-    """An idempotent producer and a consumer of a new topic."""
+    """An idempotent producer and a consumer of a new topic on a `CountedBroker`."""
 
     def __init__(self, broker, topic, partitions):
+        self.broker = broker
         self.connection = Connection(schemas(), broker.bootstrap)
         self.consumer = Connection(schemas(), broker.bootstrap)
         self.partitions = partitions
@@ -66,14 +67,11 @@ class Client:
     def fetch_next_batch(self):
         """Sends a fetch, and then the record for which it waits."""
         self._send_fetch(wait_ms=10_000)
-        self._receive_fetch(expected=self.produce_later())
+        self._receive_fetch(expected=self.produce_when_idle())
 
-    def produce_later(self):
-        """Like `produce(1)`, after two round trips. A broker with one worker thread has then
-        processed the requests that were sent before on other connections.
-        """
-        for _ in range(2):
-            self.connection.call("Metadata", 1, {"Topics": []})
+    def produce_when_idle(self):
+        """Like `produce(1)`, after the broker has processed the requests of all connections."""
+        self.broker.wait_until_idle()
         return self.produce(1)
 
     def close(self):
