@@ -72,7 +72,14 @@ WORKLOADS = (
     *(workload for workload in BY_PARTITIONS if workload is not BASE),
     Workload("no keys", has_keys=False),
     MANY_CLIENTS,
-    replace(MANY_CLIENTS, name="100 clients, 1,000 partitions", partitions=1000, rss_max_mb=150),
+    # At the rate of MANY_CLIENTS, the clients alone would need both cores.
+    Workload(
+        "100 clients, 1,000 partitions",
+        partitions=1000,
+        clients=50,
+        records_per_s=500,
+        rss_max_mb=150,
+    ),
     Workload("librdkafka", client="librdkafka", records_per_s=2000),
     Workload("12 partitions at the retention limit", partitions=12, is_at_retention_limit=True),
     Workload("beside a backlog", measurement="backlog"),
