@@ -42,7 +42,6 @@ ALSO = {
     "own_ms": "{:.0f} ms by its log",
     "left_percent": "{:.0f} % left",
     "records_per_s": "{:,.0f} records/s",
-    "user_percent": "{:.1f} % of a core in user space",
     "clients_percent": "clients {:.0f} %",
     "idle_percent": "{:.0f} % of the machine idle",
     "disk_mb": "{:,.0f} MB from the disk",

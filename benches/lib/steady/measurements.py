@@ -196,7 +196,6 @@ def figures_by_kind(testbed, window, **common):
     figures = {
         kind: {
             "cpu_percent": window.percent(kind),
-            "user_percent": window.percent(kind, "user_s"),
             "compiler_percent": window.percent(kind, "compiler_s"),
             "clients_percent": 100 * window.clients_cpu_s / window.seconds,
             "idle_percent": 100 * window.idle_s / window.seconds,

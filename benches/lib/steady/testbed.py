@@ -37,14 +37,9 @@ HEAP_MAX_MB = 6144
 class Usage(NamedTuple):
     """The resources that a process has used."""
 
-    user_s: float
-    system_s: float
+    total_s: float  # CPU time
     compiler_s: float  # the part of the CPU time that the JIT compiler of a JVM has used
     disk_read_bytes: int
-
-    @property
-    def total_s(self):
-        return self.user_s + self.system_s
 
     def since(self, earlier):
         return Usage(*map(operator.sub, self, earlier))
@@ -69,7 +64,7 @@ class Meter:
 
         compiler_s = sum(self.compiler_ns.values()) / 1e9
         read_bytes = re.search(r"^read_bytes: (\d+)", (process / "io").read_text(), re.MULTILINE)
-        return Usage(*self.node.cpu(), compiler_s, int(read_bytes[1]))
+        return Usage(process_cpu_s(self.node.pid), compiler_s, int(read_bytes[1]))
 
 
 @dataclass
@@ -80,7 +75,15 @@ class Window:
     latencies_us: Counter  # the number of records by their latency
     usages: dict  # by node
     clients_cpu_s: float
-    idle_s: float  # of the average core
+
+    @property
+    def idle_s(self):
+        """The time of the average core that neither the brokers nor the clients have used.
+
+        /proc/stat samples at clock ticks, so it is far off for a load with a fixed interval.
+        """
+        used_s = self.clients_cpu_s + sum(usage.total_s for usage in self.usages.values())
+        return self.seconds - used_s / os.cpu_count()
 
     @property
     def records_per_s(self):
@@ -211,7 +214,6 @@ class Load:
         start_s = time.monotonic()
         meters = self.testbed.meters
         usages = {node: meter.usage() for node, meter in meters.items()}
-        start_idle_s = idle_s()
         clients_cpu_s = process_cpu_s(self.clients.process.pid)
 
         work()
@@ -222,7 +224,6 @@ class Load:
             latencies_us=Counter({int(latency): count for latency, count in latencies_us.items()}),
             usages={node: meter.usage().since(usages[node]) for node, meter in meters.items()},
             clients_cpu_s=process_cpu_s(self.clients.process.pid) - clients_cpu_s,
-            idle_s=idle_s() - start_idle_s,
         )
         self.testbed.loaded_s[self.code_path] += window.seconds
         return window
@@ -277,9 +278,3 @@ def heap_mb(layout):
     """Returns the heap of a JVM. All of them together leave half of the memory for the rest."""
     memory_mb = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") >> 20
     return min(HEAP_MAX_MB, memory_mb // 2 // layout.nodes)
-
-
-def idle_s():
-    """Returns the time for which the average core has been idle, or has waited for a disk."""
-    _name, _user, _nice, _system, idle, iowait, *_ = Path("/proc/stat").read_text().split()
-    return (int(idle) + int(iowait)) / os.sysconf("SC_CLK_TCK") / os.cpu_count()

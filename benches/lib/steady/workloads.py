@@ -15,7 +15,6 @@ P99_MAX_MS = 100
 # The additional values of each row.
 ALSO = (
     "records_per_s",
-    "user_percent",
     "clients_percent",
     "idle_percent",
     "disk_mb",
