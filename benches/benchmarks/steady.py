@@ -4,7 +4,7 @@ Producers with default settings send records of 1 KiB with random keys at a fixe
 has one or two records. A consumer group reads them. The latency of a record is the time from its
 intended send time until a consumer has it. benches/lib/steady/workloads.py lists the variations.
 
-    benches/run steady                    all workloads: about two hours
+    benches/run steady                    all workloads: about 90 minutes
     benches/run steady --smoke            a few seconds of each, without a warm-up
     benches/run steady --only TLS --add   some workloads, in addition to the earlier results
 
