@@ -25,6 +25,7 @@ def usage():
             *rows,
             "",
             "`benches/run NAME --help` describes a benchmark and its options.",
+            "Only `steady` waits until Apache Kafka has warmed up, so only its ratios are fair.",
         ]
     )
 
@@ -35,7 +36,8 @@ def main():
         print(usage())
         return 0
     if name not in NAMES:
-        print(usage(), file=sys.stderr)
+        problem = f"unknown benchmark: {name}" if name else "no benchmark is named"
+        print(f"{problem}\n\n{usage()}", file=sys.stderr)
         return 2
 
     # The benchmark parses the remaining arguments.

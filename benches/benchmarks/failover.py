@@ -1,5 +1,4 @@
-"""How long clients wait when a node fails or a leader moves, with Ottla and with Apache Kafka
-4.4.0.
+"""How long clients wait when a node fails or a leader moves, beside Apache Kafka 4.4.0.
 
     benches/run failover                            every scenario, with both brokers and both
                                                     clients; takes about 20 minutes

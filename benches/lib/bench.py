@@ -27,6 +27,7 @@ from compat.lib.jvm import ToolJvm
 from compat.lib.paths import ROOT, TARGET
 
 NAME = "vs_kafka"
+COLD_KAFKA = "Apache Kafka was not warmed up in this run. `benches/run steady` compares fairly."
 KINDS = ("floor", "kafka", "ottla")
 KINDS_WITHOUT_KAFKA = ("floor", "ottla")
 
@@ -179,7 +180,10 @@ def main(doc):
         # Judge this run alone: with --add, write_results() merges earlier runs into the figures.
         regressions = list(report.regressions(figures, rows)) if options.smoke else []
         # Pass all rows, because earlier runs may have measured others than the selected ones.
-        write_results(options, NAME, figures, table_rows.rows(sizes))
+        if figures.rows:
+            write_results(options, NAME, figures, table_rows.rows(sizes))
+        if "kafka" in kinds:
+            print(COLD_KAFKA)
 
     for line in regressions:
         print(f"regression: {line}")

@@ -56,8 +56,7 @@ class Target:
         """Returns the target as text for the table."""
         sign = "≥" if self.at_least else "≤"
         if self.of == "kafka":
-            factor = f"{self.bound:g} x" if self.bound >= 1 else f"1/{1 / self.bound:g} of"
-            return f"{sign} {factor} Kafka's"
+            return f"{sign} {self.bound:.3g} x Kafka's"
         if self.of:
             return f"{sign} {self.bound:g} x {self.of}"
         return f"{sign} {self.bound:g} {unit}"

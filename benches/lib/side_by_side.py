@@ -168,13 +168,16 @@ def build(*packages, with_kafka=True):
 
     If OTTLA_BIN is already set, nothing is compiled, and bench-driver must be in its directory.
     """
+    if (binary := os.environ.get("OTTLA_BIN")) and not Path(binary).is_file():
+        raise SystemExit(f"OTTLA_BIN: {binary} is not a file")
+
     if with_kafka:
         subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
         # The installation must not count as the startup time of a broker.
         newest_java()
 
     if "OTTLA_BIN" not in os.environ:
-        # The packages and the documented figures use fat LTO.
+        # The packages use fat LTO.
         os.environ.setdefault("CARGO_PROFILE_RELEASE_LTO", "fat")
         packages = [option for package in ("ottla", *packages) for option in ("-p", package)]
         subprocess.run(["cargo", "build", "--release", "--bins", *packages], check=True, cwd=ROOT)

@@ -75,15 +75,26 @@ def fixed_rate(testbed, workload, durations):
 
         is_saturated = window.idle_s < IDLE_SHARE_MIN * window.seconds
         if durations.is_strict and (is_saturated or not is_sustained(window, workload)):
-            print(f"{workload.name}: the rate is too high here; see --scale", file=sys.stderr)
+            brokers = " and ".join(testbed.kinds)
+            message = f"{workload.name}: the rate is too high for {brokers} here; see --scale"
+            print(message, file=sys.stderr)
             return {}
         return figures_by_kind(testbed, window, warm_up_s=warm_up_s)
 
 
 def backlog(testbed, workload, durations):
-    """Measures the latency for as long as another consumer reads older records from the disk."""
+    """Measures the latency while another consumer reads older records from the disk. One pass over
+    the backlog takes only seconds, so the result is the sum of many.
+    """
     records = int(workload.records_per_s * durations.backlog_s)
-    replayed = {}
+    replayed_bytes = []
+
+    def replay(load):
+        load.evict_from_page_cache()
+        load.window_of(1)
+        return load.window(
+            lambda: replayed_bytes.append(load.clients.call("replay", records=records)["bytes"])
+        )
 
     with testbed.load(workload) as load:
         start_s = time.monotonic()
@@ -91,17 +102,17 @@ def backlog(testbed, workload, durations):
         load.window_of(max(start_s + durations.backlog_s - time.monotonic(), 0))
 
         # The first pass warms up the code for old records.
-        for _ in range(2):
-            load.evict_from_page_cache()
-            load.window_of(1)
-            window = load.window(
-                lambda: replayed.update(load.clients.call("replay", records=records))
-            )
+        replay(load)
+        replayed_bytes.clear()
+
+        window = replay(load)
+        while window.seconds < durations.measurement_s:
+            window += replay(load)
 
         return figures_by_kind(
             testbed,
             window,
-            mb_per_s=replayed["bytes"] / 1e6 / window.seconds,
+            mb_per_s=sum(replayed_bytes) / 1e6 / window.seconds,
             disk_mb=sum(usage.disk_read_bytes for usage in window.usages.values()) / 1e6,
         )
 

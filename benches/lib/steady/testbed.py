@@ -44,6 +44,9 @@ class Usage(NamedTuple):
     def since(self, earlier):
         return Usage(*map(operator.sub, self, earlier))
 
+    def plus(self, other):
+        return Usage(*map(operator.add, self, other))
+
 
 class Meter:
     """Reads the `Usage` of a node."""
@@ -76,6 +79,14 @@ class Window:
     usages: dict  # by node
     clients_cpu_s: float
 
+    def __add__(self, other):
+        return Window(
+            seconds=self.seconds + other.seconds,
+            latencies_us=self.latencies_us + other.latencies_us,
+            usages={node: usage.plus(other.usages[node]) for node, usage in self.usages.items()},
+            clients_cpu_s=self.clients_cpu_s + other.clients_cpu_s,
+        )
+
     @property
     def idle_s(self):
         """The time of the average core that neither the brokers nor the clients have used.
@@ -83,7 +94,7 @@ class Window:
         /proc/stat samples at clock ticks, so it is far off for a load with a fixed interval.
         """
         used_s = self.clients_cpu_s + sum(usage.total_s for usage in self.usages.values())
-        return self.seconds - used_s / os.cpu_count()
+        return self.seconds - used_s / len(os.sched_getaffinity(0))
 
     @property
     def records_per_s(self):

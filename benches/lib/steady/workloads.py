@@ -57,18 +57,19 @@ class Workload:
 
 
 BASE = Workload("100 partitions")
-# The plot of the cost against the number of partitions shows these.
-BY_PARTITIONS = (
-    Workload("12 partitions", partitions=12),
-    BASE,
-    Workload("1,000 partitions", partitions=1000),
+# The plot of the cost against the number of partitions shows these. At the rate of BASE, Apache
+# Kafka and the clients would saturate two cores with 1,000 partitions.
+BY_PARTITIONS = tuple(
+    Workload(f"{partitions:,} partitions at a low rate", partitions=partitions, records_per_s=1000)
+    for partitions in (12, 100, 1000)
 )
 MANY_CLIENTS = Workload("50 producers and 50 consumers", clients=50, records_per_s=2000)
 REPLICATED = Workload("three replicas", THREE_NODES, records_per_s=1000)
 
 WORKLOADS = (
     BASE,
-    *(workload for workload in BY_PARTITIONS if workload is not BASE),
+    Workload("12 partitions", partitions=12),
+    *BY_PARTITIONS,
     Workload("no keys", has_keys=False),
     MANY_CLIENTS,
     # At the rate of MANY_CLIENTS, the clients alone would need both cores.
