@@ -37,7 +37,23 @@ pub fn of_topic(ctx: &Ctx, topic: &Topic, partition: i32) -> Result<Arc<Partitio
         topic_id: topic.id,
         partition,
     };
-    ctx.node.replicas.find(&id).map_err(|error| error.code())
+    ctx.node.replicas.find(&id).map_err(|error| {
+        if is_being_deleted(ctx, topic) {
+            ErrorCode::UnknownTopicOrPartition
+        } else {
+            error.code()
+        }
+    })
+}
+
+/// Returns whether the replica manager has applied the deletion of a topic. It wakes the waiting
+/// fetches before the image of the requests changes.
+fn is_being_deleted(ctx: &Ctx, topic: &Topic) -> bool {
+    let request_offset = ctx.image().offset;
+    let image = ctx.node.replicas.image();
+
+    // Until the broker has registered, the replica manager has an older image.
+    image.offset >= request_offset && image.topics.by_id(topic.id).is_none()
 }
 
 /// The leader of a partition, and its endpoint on the listener of the request (KIP-951).
