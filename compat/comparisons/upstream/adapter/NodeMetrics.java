@@ -96,6 +96,9 @@ final class NodeMetrics {
     fairLock.lock();
     try {
       if (page == null || requestedNs - sinceNs < 0) {
+        if (page == null) {
+          node.await("its metrics listener", this::isListening);
+        }
         long nowNs = System.nanoTime();
         page = new Page(request().lines().toList(), new ConcurrentHashMap<>());
         requestedNs = nowNs;
@@ -103,6 +106,15 @@ final class NodeMetrics {
       return page;
     } finally {
       fairLock.unlock();
+    }
+  }
+
+  /** A node opens its metrics listener only after its other listeners. */
+  private boolean isListening() {
+    try (Socket socket = new Socket("127.0.0.1", port)) {
+      return socket.isConnected();
+    } catch (IOException error) {
+      return false;
     }
   }
 
