@@ -174,6 +174,10 @@ fn advice_for_known_cause(error: &ClientError, is_bootstrap: bool) -> Option<&'s
 /// Suggests the most likely reason why no broker has responded.
 fn advice_for_unreachable_broker(error: &ClientError) -> &'static str {
     match error {
+        ClientError::Peer(error) if error.is_from_http_server() => {
+            "This may be the port of the console or the metrics. Select a Kafka listener with \
+             --brokers HOST:PORT; its usual port is 9092."
+        }
         ClientError::Peer(PeerError::Disconnected { .. } | PeerError::Wire { .. }) => {
             "Does this port require SASL or TLS? Set security.protocol and the credentials with \
              -X; --help has an example."

@@ -62,6 +62,21 @@ const HINTS: &[Hint] = &[
         command: "ottla",
     },
     Hint {
+        guess: "lag",
+        purpose: "show the lag of all groups",
+        command: "ottla group list",
+    },
+    Hint {
+        guess: "registry",
+        purpose: "decode records with the schema registry that you run",
+        command: "ottla consume TOPIC --schema-registry URL",
+    },
+    Hint {
+        guess: "profile",
+        purpose: "connect with the settings in ~/.config/ottla/NAME.properties",
+        command: "ottla COMMAND --profile NAME",
+    },
+    Hint {
         guess: "topic add-partitions",
         purpose: "add partitions",
         command: "ottla topic alter TOPIC --partitions TOTAL",

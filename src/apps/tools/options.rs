@@ -329,7 +329,13 @@ impl Options {
         self.definitions
             .iter()
             .find(|option| option.name == name || option.alias == Some(name))
-            .ok_or_else(|| self.usage(format!("{name} is not a recognized option")))
+            .ok_or_else(|| {
+                let advice = match name {
+                    "zookeeper" => ". Use --bootstrap-server HOST:PORT with a broker's address.",
+                    _ => "",
+                };
+                self.usage(format!("{name} is not a recognized option{advice}"))
+            })
     }
 
     /// Returns the deprecated options in the command line, with their new names, in the order of
@@ -519,6 +525,11 @@ mod tests {
             ("--list --help", "Lists topics."),
             ("--version", "Version"),
             ("--top a", "top is not a recognized option"),
+            (
+                "--zookeeper zk:2181",
+                "zookeeper is not a recognized option. Use --bootstrap-server HOST:PORT with a \
+                 broker's address.",
+            ),
             ("--topic", "Option topic requires an argument"),
         ] {
             assert_eq!(parse(line).err().as_deref(), Some(message), "{line}");

@@ -390,6 +390,8 @@ async fn read_frame_size(
 
     let reason = if announced.to_be_bytes().starts_with(&TLS_ALERT) {
         "the listener requires TLS".to_owned()
+    } else if announced.to_be_bytes() == *b"HTTP" {
+        crate::error::SERVES_HTTP.to_owned()
     } else {
         format!("response of {announced} bytes exceeds the limit of {bytes_max} bytes")
     };

@@ -15,6 +15,9 @@ use thiserror::Error;
 
 use super::http_client::HttpError;
 
+/// Why a connection was closed whose first response was that of a web server.
+pub(crate) const SERVES_HTTP: &str = "the port serves HTTP, not the Kafka protocol";
+
 /// Converts the error code of a response. A code that this node does not know becomes
 /// UNKNOWN_SERVER_ERROR.
 pub(super) fn decode_error(code: i16) -> ErrorCode {
@@ -106,6 +109,10 @@ impl PeerError {
             Self::Tls { .. } => !self.is_refusal(),
             _ => false,
         }
+    }
+
+    pub fn is_from_http_server(&self) -> bool {
+        matches!(self, Self::Disconnected { why, .. } if why.ends_with(SERVES_HTTP))
     }
 
     /// Returns whether the server has refused the client certificate, or requires one.

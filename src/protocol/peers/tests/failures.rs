@@ -186,6 +186,14 @@ async fn the_error_says_that_a_listener_requires_tls() {
 }
 
 #[tokio::test]
+async fn the_error_says_that_a_port_serves_http() {
+    let (fake, peer) = FakeNode::new().await;
+    let response = respond_with(&fake, b"HTTP/1.1 400 Bad Request\r\n\r\n");
+    let error = failure(&peer, Security::none("PLAINTEXT"), response).await;
+    assert!(error.is_from_http_server(), "{error}");
+}
+
+#[tokio::test]
 async fn a_connection_that_ends_during_the_login_is_not_a_refusal() {
     let (fake, peer) = FakeNode::new().await;
     let login = LoginSettings {
