@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, BrokerId, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest,
+    ApiKey, ApiVersionsRequest, BrokerId, FindCoordinatorRequest, GetTelemetrySubscriptionsRequest,
     GroupId, JoinGroupRequest, MetadataRequest, PushTelemetryRequest,
 };
 use kafka_protocol::protocol::StrBytes;
@@ -331,6 +331,27 @@ fn failed_logins_and_wrong_protocols_are_refusals() {
             .into_iter()
             .find(|one| matches!(one.cause, Cause::Tls { .. }))
     });
+}
+
+#[test]
+fn a_client_that_is_too_old_is_a_refusal_with_its_id() {
+    let node = Node::start();
+    let mut client = connect(&node, "legacy-7");
+
+    // A client may try any version of ApiVersions.
+    client.send_body(ApiKey::ApiVersions as i16, 99, 1, &[]);
+    client.send_body(ApiKey::Produce as i16, 2, 2, &[]);
+
+    let refusals = eventually(|| Some(report(&node).refusals).filter(|found| !found.is_empty()));
+    let [refusal] = &refusals[..] else {
+        panic!("{refusals:?}");
+    };
+    assert_eq!(
+        refusal.cause.to_string(),
+        "unsupported version 2 of Produce"
+    );
+    assert_eq!(refusal.client.client_id.as_deref(), Some("legacy"));
+    assert_eq!(refusal.client.principal.as_deref(), Some("User:ANONYMOUS"));
 }
 
 #[test]

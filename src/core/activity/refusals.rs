@@ -48,6 +48,12 @@ pub enum Cause {
     RequestTooLarge {
         bytes_max: usize,
     },
+    /// The broker does not support this version of an API. Usually, the client is older than
+    /// Apache Kafka 2.1.
+    UnsupportedVersion {
+        api: String,
+        version: i16,
+    },
     /// A cause that only newer versions of Ottla know.
     #[serde(other)]
     Unknown,
@@ -148,7 +154,10 @@ impl Cause {
                 Some(reason)
             }
             Self::Acl { name, .. } | Self::RecordTooLarge { topic: name } => Some(name),
-            Self::Quota { .. } | Self::RequestTooLarge { .. } | Self::Unknown => None,
+            Self::Quota { .. }
+            | Self::RequestTooLarge { .. }
+            | Self::UnsupportedVersion { .. }
+            | Self::Unknown => None,
         }
     }
 }
@@ -170,6 +179,9 @@ impl fmt::Display for Cause {
             }
             Self::RequestTooLarge { bytes_max } => {
                 write!(f, "request larger than {bytes_max} bytes")
+            }
+            Self::UnsupportedVersion { api, version } => {
+                write!(f, "unsupported version {version} of {api}")
             }
             Self::Unknown => f.write_str("unknown cause; the broker is newer than this program"),
         }

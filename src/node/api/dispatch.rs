@@ -140,7 +140,7 @@ impl Dispatch {
             return self.start_private(connection, header, &frame);
         };
         let Some(handler) = served_handler(row, connection, header.api_version) else {
-            return unsupported(&header);
+            return self.reject_unsupported(row, connection, header);
         };
 
         Ok(self.start_api(row, handler, connection, header, frame, frame_bytes))
@@ -192,6 +192,27 @@ impl Dispatch {
             ),
             None => response,
         }
+    }
+
+    /// Rejects a request in a version or on a listener that this node does not serve.
+    #[cold]
+    fn reject_unsupported(
+        &self,
+        row: &Row,
+        connection: &Arc<ConnectionInfo>,
+        header: RequestHeader,
+    ) -> Result<MaybeReady<Response>, WireError> {
+        let response = unsupported(&header);
+
+        // The client sees only a closed connection, so the refusal must name it. ApiVersions is
+        // answered instead, and the client then sends an older version.
+        let version = header.api_version;
+        if response.is_err() && !row.versions.contains(&version) {
+            let api = row.name.to_owned();
+            let ctx = context(self.references.local(), connection, header, 0);
+            ctx.record_refusal(Cause::UnsupportedVersion { api, version });
+        }
+        response
     }
 
     /// Starts a request whose API key Kafka does not have.

@@ -40,6 +40,11 @@ function explain(/** @type {Api.RefusalCause} */ cause) {
     }
     case "request_too_large":
       return { heading: "Request too large", details: `The limit is ${bytes(cause.bytes_max)}` };
+    case "unsupported_version":
+      return {
+        heading: `Unsupported version ${cause.version} of ${cause.api}`,
+        details: "Clients must support the protocol of Apache Kafka 2.1 or later",
+      };
     default:
       return { heading: "Unknown cause", details: "The broker is newer than this console" };
   }
