@@ -45,19 +45,10 @@ TOPICS = {
     "hanging": (),
 }
 HEALTHY_GROUPS = {"rare_commits", "batch_job", "idle", "behind_markers", "behind_transaction"}
-QUIET = {
-    "current",
-    "reading",
-    "waiting",
-    "behind",
-    "catching_up",
-    "no_members",
-    "unknown",
-    "rebalancing",
-}
 # The rules fire four times as soon as they would in production.
 RULE_MINUTE_S = 15
-LAG_MAX = 300
+# With the default allowed delay, these groups would be reported only after 5 minutes or more.
+IMPATIENT_GROUPS = ("prefetching", "slow")
 
 
 class Site:
@@ -96,9 +87,6 @@ class Site:
             self.ctx.work_dir,
             (ROOT / "docs/operating/prometheus/alerts.yml").read_text(),
         )
-        # The workloads write few records. The exception for rare commits looks back for more than
-        # one commit interval.
-        rules = rules.replace("> 10000", f"> {LAG_MAX}").replace("offset 15m", "offset 200s")
         (folder / "alerts.yml").write_text(
             re.sub(r"for: (\d+)m", lambda match: f"for: {int(match[1]) * RULE_MINUTE_S}s", rules)
         )
@@ -153,7 +141,8 @@ class Site:
         firing = [
             one["alertname"]
             for one in labels
-            if "consumergroup" not in one or one["consumergroup"] in HEALTHY_GROUPS
+            if (subject := one.get("subject", one.get("consumergroup"))) is None
+            or subject in HEALTHY_GROUPS
         ]
         return [name for name in firing if name not in ("DiskSpaceLow", "CertificateExpires")]
 
@@ -183,10 +172,7 @@ class Site:
             if group["diagnosis"]
         }
         for name in HEALTHY_GROUPS & found.keys():
-            assert found[name]["verdict"] in QUIET and not found[name].get("rebalances"), (
-                name,
-                found[name],
-            )
+            assert not found[name]["severity"], (name, found[name])
         return found
 
     def stay_quiet_until(self, is_done):
@@ -261,16 +247,14 @@ class Site:
             assert visitor.faults() == []
 
 
-def uncommitted_ms(groups):
-    return int(groups["rare_commits"].get("uncommitted_ms", 0))
-
-
 def check_healthy(site):
     site.start("healthy")
     site.stay_quiet_until(
-        lambda groups: groups.keys() >= HEALTHY_GROUPS and uncommitted_ms(groups) > 70_000
+        lambda groups: (
+            groups.keys() >= HEALTHY_GROUPS and int(groups["rare_commits"]["delay_ms"]) > 70_000
+        )
     )
-    site.look(["groups", "rare_commits"], "Reading.")
+    site.look(["groups", "rare_commits"], "Behind.")
     site.look(["groups"], "up to", "Waiting")
     site.visitor.open()
     site.stay_quiet_during(lambda: site.ottla("balance", "run", "--yes"))
@@ -287,13 +271,14 @@ def check_healthy(site):
             > 100
         )
     )
-    assert "Not checked: groups" in site.ottla("health").out
     assert any(client["retries"] for client in site.get("clients")["items"])
     print(f"{site.rounds} quiet rounds")
 
 
 def check_faulty(site):
     site.hang_transaction()
+    for group in IMPATIENT_GROUPS:
+        site.ottla("group", "allow-delay", group, "1m")
     site.start("faulty")
     expected = [
         "A transaction hangs in hanging-0",
@@ -301,7 +286,7 @@ def check_faulty(site):
         "Group crashing is stuck",
         "Group prefetching is stuck",
         "Group retrying is stuck",
-        "Group slow is falling behind",
+        "Group slow is late",
     ]
     eventually(
         lambda: site.diagnoses().get("prefetching", {}).get("stuck_partitions") == 6,
@@ -313,7 +298,7 @@ def check_faulty(site):
         lambda: expect_eq(site.problems(), expected) or True, "each problem appears once", 30, 1
     )
     assert site.diagnoses()["blocked_without_members"]["verdict"] == "blocked"
-    site.look(["groups", "prefetching"], "still fetch", "Several partitions have stopped")
+    site.look(["groups", "prefetching"], "The allowed delay is", "Several partitions have stopped")
     site.look(
         ["groups", "crashing"], "offset 3 of single-0 repeatedly", "or on a later one", skips=1
     )
@@ -321,6 +306,10 @@ def check_faulty(site):
     expect(site.visitor.page.get_by_role("dialog")).to_contain_text("at or after offset 3")
     site.check_appearance("skip")
     site.look(["groups", "slow"], "1 member for 1 partition, so more members would be idle")
+    site.visitor.button("Allowed delay").click()
+    site.visitor.page.get_by_label("Minutes").fill("90")
+    expect(site.visitor.page.get_by_role("dialog")).to_contain_text("more than 90 min is an error")
+    site.check_appearance("allowed-delay")
     site.look(["clients"], "retries")
     expect(site.visitor.main.get_by_role("row").nth(1)).to_contain_text("oversized")
     expect(site.visitor.main.locator(".badge.bad")).to_have_count(1)
@@ -337,7 +326,9 @@ def check_dead_broker(site):
         assert [
             title for title in site.problems() if not re.match("Group|Client|A transaction", title)
         ] == ["Broker 3 is fenced"]
-        (problem,) = json.loads(site.ottla("health", "-o", "json", rc=1).out)["problems"]
+        (problem,) = json.loads(site.ottla("health", "--cluster-only", "-o", "json", rc=1).out)[
+            "problems"
+        ]
         assert problem.startswith("Broker 3 is fenced") and "under-replicated" in problem
     assert sorted(site.alerts()) == ["HangingTransactions", "NodeDown"]
 

@@ -36,7 +36,7 @@ def test_stopped_broker(deployment, visit):
     finally:
         broker.start()
         eventually(
-            lambda: deployment.ottla("cluster", "health", rc=None).rc == 0,
+            lambda: deployment.ottla("cluster", "health", "--cluster-only", rc=None).rc == 0,
             "the cluster is healthy",
             timeout_s=40,
             interval_s=1,

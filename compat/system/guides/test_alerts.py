@@ -1,5 +1,7 @@
 """The alert rules in docs/operating/prometheus."""
 
+import re
+
 import pytest
 
 from compat.lib import toolchains
@@ -17,3 +19,15 @@ def test_alert_rules(ctx):
         "alerts_test.yml",
         cwd=ROOT / "docs/operating/prometheus",
     )
+
+
+@pytest.mark.ottla
+@pytest.mark.ci
+def test_each_alert_links_to_its_section():
+    rules = (ROOT / "docs/operating/prometheus/alerts.yml").read_text()
+    alerts = re.findall(r"- alert: (\w+)", rules)
+
+    links = re.findall(r"runbook_url: (.*)", rules)
+    assert links == [f"docs/operating/alerts.md#{alert.lower()}" for alert in alerts]
+    runbook = (ROOT / "docs/operating/alerts.md").read_text()
+    assert re.findall(r"^## (.*)", runbook, re.MULTILINE) == alerts

@@ -105,38 +105,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="UnderReplicatedPartitions"}', value: 1}
 
-  - name: rare commits and batch jobs have no lag alert, until the job misses a day
-    interval: 4m
+  - name: a single refusal and a short problem of a group have no alert
+    interval: 1m
     input_series:
-      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="rare", topic="t"}', values: 20000x420}
-      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="rare", topic="t"}', values: 0+30000x420}
-      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="rare"}', values: 1x420}
-      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="batch", topic="t"}', values: 20000x420}
-      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="batch", topic="t"}', values: 0x10 50000x410}
-      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="batch"}', values: 0x10 1 0x409}
-      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="slow", topic="t"}', values: 20000+1000x420}
-      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="slow", topic="t"}', values: 0+100x420}
-      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="slow"}', values: 1x420}
-      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="stopped", topic="t"}', values: 0x20 20000x400}
-      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="stopped", topic="t"}', values: 0+100x20 2000x400}
-      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="stopped"}', values: 1x20 0x400}
-      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="stopped-without-members", topic="t"}', values: 0x20 20000x400}
-      - {series: 'kafka_consumergroup_current_offset_sum{job="kafka", instance="a", consumergroup="stopped-without-members", topic="t"}', values: 0+100x20 2000x400}
-      - {series: 'kafka_consumergroup_members{job="kafka", instance="a", consumergroup="stopped-without-members"}', values: 0x420}
+      - {series: 'ottla_problems{job="kafka", instance="a", kind="refused_client", subject="once", severity="warning"}', values: _x8 1x9 stale}
+      - {series: 'ottla_problems{job="kafka", instance="a", kind="refused_client", subject="always", severity="warning"}', values: 1x30}
+      - {series: 'ottla_problems{job="kafka", instance="a", kind="group", subject="short", severity="error"}', values: _x16 1 stale}
+      - {series: 'ottla_problems{job="kafka", instance="a", kind="group", subject="stuck", severity="error"}', values: 1x30}
     promql_expr_test:
-      - expr: count by (consumergroup) (ALERTS{alertname="ConsumerGroupLag", alertstate="firing"})
-        eval_time: 2h
+      - expr: count by (subject, severity) (max_over_time(ALERTS{alertname="ApplicationProblem", alertstate="firing"}[30m]))
+        eval_time: 30m
         exp_samples:
-          - {labels: '{consumergroup="slow"}', value: 1}
-          - {labels: '{consumergroup="stopped"}', value: 1}
-          - {labels: '{consumergroup="stopped-without-members"}', value: 1}
-      - expr: count by (consumergroup) (ALERTS{alertname="ConsumerGroupLag", alertstate="firing"})
-        eval_time: 27h
-        exp_samples:
-          - {labels: '{consumergroup="batch"}', value: 1}
-          - {labels: '{consumergroup="slow"}', value: 1}
-          - {labels: '{consumergroup="stopped"}', value: 1}
-          - {labels: '{consumergroup="stopped-without-members"}', value: 1}
+          - {labels: '{subject="always", severity="warning"}', value: 1}
+          - {labels: '{subject="stuck", severity="critical"}', value: 1}
 
   - name: all nodes are down
     interval: 1m
@@ -190,18 +171,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="ConsumerGroupLagUnknown"}', value: 1}
 
-  - name: the lag alert continues when the coordinator moves
+  - name: the alert of a group continues when the coordinator moves
     interval: 1m
     input_series:
       - {series: 'up{job="kafka", instance="a"}', values: 1x30}
       - {series: 'kafka_controller_kafkacontroller_activecontrollercount{job="kafka", instance="a"}', values: 1x30}
-      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="g", topic="t"}', values: 20000x5 stale}
-      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="b", consumergroup="g", topic="t"}', values: _x6 20000x20}
+      - {series: 'ottla_problems{job="kafka", instance="a", kind="group", subject="g", severity="warning"}', values: 1x8 stale}
+      - {series: 'ottla_problems{job="kafka", instance="b", kind="group", subject="g", severity="warning"}', values: _x10 1x20}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 11m
         exp_samples:
-          - {labels: '{alertname="ConsumerGroupLag"}', value: 1}
+          - {labels: '{alertname="ApplicationProblem"}', value: 1}
 
   - name: damage that is repaired at once is only a warning
     interval: 1m
@@ -235,7 +216,7 @@ tests:
       - {series: 'process_max_fds{job="kafka", instance="a"}', values: 100x30}
       - {series: 'process_open_fds{job="kafka", instance="a"}', values: 90x30}
       - {series: 'ottla_certificate_expiry_time_seconds{job="kafka", instance="a", subject="CN=a"}', values: 86400x30}
-      - {series: 'kafka_consumergroup_lag_sum{job="kafka", instance="a", consumergroup="g", topic="t"}', values: 20000x30}
+      - {series: 'ottla_problems{job="kafka", instance="a", kind="group", subject="g", severity="error"}', values: 1x30}
       - {series: 'kafka_network_requestmetrics_errors_total{job="kafka", instance="a", error="KAFKA_STORAGE_ERROR"}', values: 0+60x30}
       - {series: 'kafka_server_socket_server_metrics_failed_authentication_total{job="kafka", instance="a", listener="SSL"}', values: 0+60x30}
       - {series: 'ottla_throttled_requests_total{job="kafka", instance="a"}', values: 0+60x30}
@@ -259,7 +240,7 @@ tests:
           - {labels: '{alertname="DiskSpaceLow"}', value: 1}
           - {labels: '{alertname="FileDescriptorsLow"}', value: 1}
           - {labels: '{alertname="CertificateExpires"}', value: 1}
-          - {labels: '{alertname="ConsumerGroupLag"}', value: 1}
+          - {labels: '{alertname="ApplicationProblem"}', value: 1}
           - {labels: '{alertname="ServerErrors"}', value: 1}
           - {labels: '{alertname="FailedAuthentications"}', value: 1}
           - {labels: '{alertname="ClientsThrottled"}', value: 1}

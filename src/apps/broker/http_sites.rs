@@ -15,9 +15,10 @@ use ottla_config::{ConsoleSettings, SettingError};
 use ottla_monitoring::metrics;
 use ottla_peers::PeerSettings;
 use ottla_wire::service::Service;
+use tokio::task::JoinSet;
 
-use super::Broker;
 use super::broker_role::BrokerRole;
+use super::{Broker, problem_monitor};
 
 /// Starts the web console of a node.
 pub type OpenConsole = fn(ConsoleSettings, ConsoleSources) -> BoxFuture<'static, Box<dyn Console>>;
@@ -47,6 +48,8 @@ pub struct ConsoleSources {
 /// The running HTTP servers of a node.
 pub(super) struct HttpSites {
     metrics: metrics::Endpoint,
+    /// The task that finds the problems for the metrics. Dropping the set aborts it.
+    monitor: JoinSet<()>,
     /// `None` if the environment of the node has no console.
     console: Option<Box<dyn Console>>,
 }
@@ -59,11 +62,12 @@ impl HttpSites {
         }
     }
 
-    pub async fn close(self) {
+    pub async fn close(mut self) {
         if let Some(console) = self.console {
             console.close().await;
         }
         self.metrics.close().await;
+        self.monitor.shutdown().await;
     }
 }
 
@@ -78,8 +82,18 @@ pub(super) async fn open(broker: &Broker) -> Option<HttpSites> {
     let cleaner = role.and_then(BrokerRole::cleaner_stats);
     let lifecycle = role.map(|role| Arc::downgrade(&role.lifecycle));
 
+    let problems = Arc::new(metrics::Problems::default());
+    let mut monitor = JoinSet::new();
+    let node = Arc::downgrade(&broker.node);
+    monitor.spawn(problem_monitor::run(
+        node,
+        broker.brokers.clone(),
+        problems.clone(),
+    ));
+
     let sources = metrics::Sources {
         node: broker.node.clone(),
+        problems,
         connections: broker.server.admission(),
         cleaner: cleaner.map(|stats| Box::new(stats) as Box<_>),
     };
@@ -101,5 +115,9 @@ pub(super) async fn open(broker: &Broker) -> Option<HttpSites> {
         None => None,
     };
 
-    Some(HttpSites { metrics, console })
+    Some(HttpSites {
+        metrics,
+        monitor,
+        console,
+    })
 }

@@ -10,11 +10,11 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use ottla_client::{Client, ClientError, join};
+use ottla_client::{Client, ClientError, join, terminal};
 use ottla_client_operations::balancer::{self, Directive};
 use ottla_client_operations::cluster;
 use ottla_client_operations::groups::duration_text;
-use ottla_client_operations::health::{Health, State};
+use ottla_client_operations::health::{Health, Problem, State};
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
@@ -42,20 +42,23 @@ Examples:
   ottla cluster health --wait 30m                                          until all replicas have \
                       caught up
 
-Reported are offline, under-replicated and under-min-ISR partitions, fenced brokers, full, hanging \
-                      or failed
-log directories, damaged replicas, and a missing or lagging controller. Maintenance, decommissions \
-                      and brokers at
-their replica limit are warnings. Nodes that cannot be stopped now without an interruption are \
-                      listed, too; they
-only affect the exit code with --can-stop. A node that is stopped in maintenance is a warning, but \
-                      --wait waits for it.
+The problems of the cluster are offline, under-replicated and under-min-ISR partitions, fenced \
+                      brokers, full,
+hanging or failed log directories, damaged replicas, and a missing or lagging controller. \
+                      Maintenance, decommissions
+and brokers at their replica limit are warnings. Nodes that cannot be stopped now without an \
+                      interruption are listed,
+too; they only affect the exit code with --can-stop. A node that is stopped in maintenance is a \
+                      warning, but --wait
+waits for it.
 
-Groups, clients, transactions and low disk space are not checked. The console and the alert rules \
-                      report them.
+The check also reports groups that do not keep up, refused clients, low disk space and expiring \
+                      certificates, as the
+console does. These are no reason to delay a restart, so --cluster-only, --can-stop and --wait \
+                      leave them out.
 
-The check reads no records: it lists only the damage that a broker has already detected. 'ottla \
-                      scrub' searches for more."
+The check lists only the damage that a broker has already detected. 'ottla scrub' searches for \
+                      more."
     )]
     Health(HealthCheck),
     /// List the brokers.
@@ -102,6 +105,9 @@ pub struct HealthCheck {
         value_parser = wait_time
     )]
     wait: Option<Duration>,
+    /// Check only the nodes and partitions, for example in a probe. --can-stop and --wait imply it.
+    #[arg(long)]
+    cluster_only: bool,
 }
 
 #[derive(Serialize)]
@@ -175,7 +181,11 @@ impl HealthCheck {
             let reason = match state {
                 Ok(state) => {
                     self.check_node(&state)?;
-                    let health = Health::of(&state);
+                    let mut health = Health::of(&state);
+                    if !self.is_cluster_only() {
+                        health.add_other_problems(client, &state).await;
+                    }
+
                     match self.failure(&health) {
                         Some(failure) if !is_last_attempt => with_problems(failure, &health),
                         _ => return Ok(health),
@@ -191,6 +201,10 @@ impl HealthCheck {
             }
             sleep_until(deadline.min(Instant::now() + CHECK_INTERVAL)).await;
         }
+    }
+
+    fn is_cluster_only(&self) -> bool {
+        self.cluster_only || self.can_stop.is_some() || self.wait.is_some()
     }
 
     /// Fails if `--can-stop` names an unknown node. A mistyped id would otherwise pass, because no
@@ -248,8 +262,11 @@ impl HealthCheck {
 
     fn print(&self, health: &Health) {
         print_health(health);
+        if self.is_cluster_only() && health.healthy {
+            println!("Not checked: groups, clients, certificates and low disk space.");
+        }
         for unchecked in &health.unchecked {
-            println!("Not checked: {unchecked}.");
+            println!("Not checked: {}.", terminal::name(unchecked));
         }
 
         if let Some(id) = self.can_stop
@@ -396,21 +413,26 @@ async fn unregister(client: &Client, output: Output, id: i32) -> Result<(), Comm
     })
 }
 
+/// Returns the text of a problem. Clients choose the names in it, which can have control
+/// characters.
+fn printable(problem: &Problem) -> String {
+    join(problem.lines().map(terminal::name), "\n    ")
+}
+
 fn print_health(health: &Health) {
     let brokers = count(health.brokers, "broker");
     let partitions = count(health.partitions, "partition");
     if health.healthy {
         println!("The cluster is healthy: {brokers}, {partitions}.");
-        println!("Not checked: groups, clients, transactions and low disk space.");
     } else {
         println!("Something is wrong with the cluster ({brokers}, {partitions}):");
         for problem in &health.problems {
-            println!("  {}", problem.text());
+            println!("  {}", printable(problem));
         }
     }
 
     for warning in &health.warnings {
-        println!("Warning: {}", warning.message);
+        println!("Warning: {}", printable(warning));
     }
 
     if let Some(age_ms) = health.repairs.scrub_age_ms {

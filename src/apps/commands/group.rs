@@ -7,14 +7,14 @@
 //!
 //! `group_seek` implements `seek`, and `group_offsets` implements `delete --topic`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use ottla_client::{Client, GroupKind, GroupState, join, terminal};
-use ottla_client_operations::clients::ClusterActivity;
 use ottla_client_operations::groups::{
-    self, Diagnosis, GroupView, MemberView, Observations, PartitionView, Sample, duration_text,
+    self, AllowedDelay, Diagnosed, Diagnosis, GroupView, ListedGroup, MemberView, Observations,
+    PartitionView, RecordReader, Scope, Survey, duration_text,
 };
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
@@ -23,7 +23,7 @@ use super::connection::Verbs;
 use super::error::{fail_if_any, permission, split_results};
 use super::group_seek::Seek;
 use super::output::{Output, Table, count, or_dash};
-use super::times::parse_seconds;
+use super::times::{duration_ms, parse_seconds};
 use super::{CommandError, Confirm, group_offsets};
 
 /// Time between two samples of `--observe`.
@@ -34,6 +34,8 @@ Examples:
   ottla group list --state empty
   ottla group describe billing
   ottla group describe billing --observe 1m
+  ottla group allow-delay nightly-export 26h
+  ottla group mute experiment
   ottla group seek billing --to start
   ottla group seek billing --to 2h --topic orders
   ottla group delete billing --topic orders
@@ -41,7 +43,7 @@ Examples:
 
 #[derive(Subcommand)]
 pub enum Verb {
-    /// List groups with their type and state.
+    /// List groups with their state, their lag, and whether they keep up.
     #[command(visible_alias = "ls")]
     List(Filter),
     /// Show the lag, the members and the state of groups, and why they are behind.
@@ -51,9 +53,25 @@ pub enum Verb {
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
         /// Observe the offsets for this long first. Rates need 15s, and detecting a stuck group
-        /// needs 1m. Not necessary with Ottla's brokers and describe on the cluster.
+        /// needs 6m. Not necessary with Ottla's brokers and describe on the cluster.
         #[arg(long, value_name = "DURATION", value_parser = parse_seconds)]
         observe: Option<Duration>,
+    },
+    /// Set how long the records of a group may wait before that is a problem.
+    ///
+    /// A longer delay is an error, and a shorter one is no problem, even if the consumers have
+    /// failed. By default, a delay of 5 minutes is a warning, and a failure is an error.
+    AllowDelay {
+        /// Name of the group.
+        group: String,
+        /// A duration such as 30s or 26h, unlimited, or default.
+        #[arg(value_parser = parse_allowed_delay)]
+        delay: AllowedDelay,
+    },
+    /// Never report a group as a problem. To undo that, set its allowed delay to default.
+    Mute {
+        /// Name of the group.
+        group: String,
     },
     /// Move a group to other offsets.
     ///
@@ -100,6 +118,30 @@ fn parse_state(name: &str) -> Result<GroupState, &'static str> {
     }
 }
 
+fn parse_allowed_delay(text: &str) -> Result<AllowedDelay, &'static str> {
+    match (text, duration_ms(text)) {
+        ("default", _) => Ok(AllowedDelay::Default),
+        ("unlimited", _) => Ok(AllowedDelay::Muted),
+        (_, Some(delay_ms @ 1..)) => Ok(AllowedDelay::Ms(delay_ms)),
+        _ => Err("expected a duration such as 30s or 26h, unlimited, or default"),
+    }
+}
+
+/// A row of `list`. A group that could not be described has neither lag nor diagnosis.
+#[derive(Serialize)]
+struct Listed {
+    #[serde(flatten)]
+    listed: ListedGroup,
+    lag: Option<i64>,
+    diagnosis: Option<Diagnosis>,
+}
+
+#[derive(Serialize)]
+struct DelaySetting<'a> {
+    group: &'a str,
+    allowed_delay: AllowedDelay,
+}
+
 #[derive(Serialize)]
 struct Described {
     #[serde(flatten)]
@@ -119,6 +161,9 @@ impl Verb {
             Self::List(_) => "describe on the groups".to_owned(),
             Self::Describe { groups, .. } => {
                 permission("describe", "group", groups) + "; describe on the topics"
+            }
+            Self::AllowDelay { .. } | Self::Mute { .. } => {
+                "alter-configs on the cluster".to_owned()
             }
             Self::Seek(seek) => permission("read", "group", [&seek.group]) + "; read on the topics",
             Self::Delete { groups, topics, .. } if topics.is_empty() => {
@@ -140,6 +185,8 @@ impl Verbs for Verb {
         match self {
             Self::List(filter) => list(client, output, &filter).await,
             Self::Describe { groups, observe } => describe(client, output, &groups, observe).await,
+            Self::AllowDelay { group, delay } => allow_delay(client, output, &group, delay).await,
+            Self::Mute { group } => allow_delay(client, output, &group, AllowedDelay::Muted).await,
             Self::Seek(seek) => seek.run(client, output).await,
             Self::Delete {
                 groups,
@@ -156,14 +203,71 @@ impl Verbs for Verb {
 }
 
 async fn list(client: &Client, output: Output, filter: &Filter) -> Result<(), CommandError> {
-    let groups = groups::list(client, filter.kind, filter.state).await?;
-    output.list(&groups, |table| {
+    let listed = groups::list(client, filter.kind, filter.state).await?;
+
+    let ids: BTreeSet<&str> = listed.iter().map(|group| group.group.as_str()).collect();
+    let scope = Scope {
+        group: &|id| ids.contains(id),
+        ..Scope::ALL
+    };
+    let reader = RecordReader::UNRESTRICTED;
+    let mut survey = Survey::read(client, scope, &reader).await?;
+    survey.refine_all(client, &reader).await;
+
+    let mut diagnosed = BTreeMap::new();
+    for Diagnosed { view, diagnosis } in survey.groups {
+        let lag = view.committed_lag();
+        diagnosed.insert(view.group, (lag, diagnosis));
+    }
+    let row = |listed: ListedGroup| {
+        let (lag, diagnosis) = diagnosed.remove(&listed.group).unzip();
+        Listed {
+            listed,
+            lag: lag.flatten(),
+            diagnosis,
+        }
+    };
+    let rows: Vec<Listed> = listed.into_iter().map(row).collect();
+
+    output.list(&rows, |table| {
         table
-            .column("GROUP", |group| &group.group)
-            .column("TYPE", |group| &group.r#type)
-            .column("PROTOCOL", |group| &group.protocol)
-            .column("STATE", |group| group.state)
+            .column("GROUP", |row| &row.listed.group)
+            .column("TYPE", |row| &row.listed.r#type)
+            .column("PROTOCOL", |row| &row.listed.protocol)
+            .column("STATE", |row| row.listed.state)
+            .column("LAG", |row| or_dash(row.lag))
+            .column("STATUS", |row| {
+                or_dash(row.diagnosis.as_ref().map(Diagnosis::status))
+            })
     })
+}
+
+/// Stores the allowed delay. The group need not exist yet.
+async fn allow_delay(
+    client: &Client,
+    output: Output,
+    group: &str,
+    allowed_delay: AllowedDelay,
+) -> Result<(), CommandError> {
+    allowed_delay.store(client, group).await?;
+
+    let name = terminal::name(group);
+    output.print(
+        &DelaySetting {
+            group,
+            allowed_delay,
+        },
+        || match allowed_delay {
+            AllowedDelay::Default => println!("group {name} has the default allowed delay"),
+            AllowedDelay::Ms(delay_ms) => {
+                println!(
+                    "the allowed delay of group {name} is {}",
+                    duration_text(delay_ms)
+                );
+            }
+            AllowedDelay::Muted => println!("muted group {name}"),
+        },
+    )
 }
 
 /// Prints the groups with a diagnosis. With `observe`, it first samples their offsets for that
@@ -176,12 +280,16 @@ async fn describe(
 ) -> Result<(), CommandError> {
     let (mut views, samples) = sample_offsets(client, ids, observe.unwrap_or_default()).await?;
 
-    let ((), observations) =
-        tokio::join!(add_time_lag(client, &mut views), read_observations(client));
+    let reader = RecordReader::UNRESTRICTED;
+    let ((), mut observations) = tokio::join!(
+        reader.add_time_lag(client, &mut views),
+        Observations::read(client)
+    );
+    observations.add_own_samples(&samples);
 
     let mut described = Vec::new();
-    for (mut view, samples) in views.into_iter().zip(samples) {
-        let diagnosis = observations.diagnose(&mut view, &samples);
+    for mut view in views {
+        let diagnosis = observations.diagnose(&mut view);
         described.push(Described { view, diagnosis });
     }
 
@@ -197,41 +305,24 @@ async fn describe(
     })
 }
 
-/// Fills in the time lag of each partition in `views`.
-async fn add_time_lag(client: &Client, views: &mut [GroupView]) {
-    // The command does not know the permissions of the user. It requests all topics, and leaves the
-    // authorization to the brokers.
-    let may_read = |_: &str| true;
-    let may_describe_configs = |_: &str| true;
-    let timeout = groups::RESPONSE_TIMEOUT;
-    groups::add_time_lag(client, views, timeout, may_read, may_describe_configs).await;
-}
-
-/// Reads the observations of Ottla's brokers, which requires Describe on the cluster. If that
-/// fails, they are empty, and the diagnosis uses only the samples of `--observe`.
-async fn read_observations(client: &Client) -> Observations {
-    let query = Observations::query();
-    let activity = ClusterActivity::read(client, &query, |_| {}).await;
-    Observations::from(activity.unwrap_or_default())
-}
-
-/// Samples the offsets of the groups for `period`. Returns the latest view and the earlier samples
-/// of each group, both in the order of `ids`.
+/// Samples the offsets of the groups for `period`. Returns the latest view of each group, and all
+/// samples in the order of their times.
 async fn sample_offsets(
     client: &Client,
     ids: &[String],
     period: Duration,
-) -> Result<(Vec<GroupView>, Vec<Vec<Sample>>), CommandError> {
+) -> Result<(Vec<GroupView>, Vec<GroupView>), CommandError> {
     let mut views = describe_each(client, ids).await?;
-    let mut samples = vec![Vec::new(); ids.len()];
+    if period.is_zero() {
+        return Ok((views, Vec::new()));
+    }
 
+    let mut samples = views.clone();
     let end = Instant::now() + period;
     while Instant::now() < end {
-        for (group_samples, view) in samples.iter_mut().zip(&views) {
-            group_samples.push(Sample::of(view));
-        }
         sleep_until(end.min(Instant::now() + SAMPLE_INTERVAL)).await;
         views = describe_each(client, ids).await?;
+        samples.extend_from_slice(&views);
     }
 
     Ok((views, samples))
@@ -365,8 +456,11 @@ fn print_summary(view: &GroupView, diagnosis: &Diagnosis) {
         println!("Retention    {retention}");
     }
 
+    if let AllowedDelay::Ms(delay_ms) = diagnosis.allowed_delay {
+        println!("Allowed      a delay of {}", duration_text(delay_ms));
+    }
     let explanation = terminal::name(&diagnosis.explanation);
-    println!("Status       {}. {explanation}", diagnosis.verdict.name());
+    println!("Status       {}. {explanation}", diagnosis.status());
 }
 
 /// Prints the partitions with their members, and then the members without a partition of their own.

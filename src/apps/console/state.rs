@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_api::Node;
+use ottla_client_operations::groups::FirstRecords;
 use ottla_client_serdes::{Decoder, Registry};
 use ottla_config::{ConsoleSettings, keys};
 use ottla_http::{BlockingPermits, FairSemaphore};
@@ -42,6 +43,7 @@ pub struct State {
     pub registry: Result<Arc<Registry>, Error>,
     pub decoder: Decoder,
     pub protobuf_types: ProtobufTypes,
+    pub first_records: FirstRecords,
 
     // Limits on the resources that requests can use.
     /// Threads that decompress, decode and match records.
@@ -71,6 +73,7 @@ impl State {
             oidc: Oidc::of(settings),
             decoder: Decoder::new(registry.clone().ok()),
             protobuf_types: ProtobufTypes::load(settings),
+            first_records: FirstRecords::default(),
             registry,
             scans: ScanThreads::new(),
             refusals: Arc::default(),

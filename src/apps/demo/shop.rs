@@ -4,7 +4,7 @@
 //! checkout -> orders -> payment-service -> payments -> shipping -> shipments -> notifications
 //!                                       -> orders.DLT
 //! catalog -> products -> search-indexer
-//! storefront (acks=1) -> page-views -> analytics (falling behind)
+//! storefront (acks=1) -> page-views -> analytics (late)
 //! helpdesk -> refunds -> accounting (stuck)
 //! review-service (refused) -> reviews
 //! ```
@@ -25,12 +25,16 @@ use anyhow::{Context as _, Result, ensure};
 use ottla_client::acls::{
     Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType,
 };
+use ottla_client::configs::{ConfigResource, ResourceKind};
 use ottla_client::quotas::QuotaEntityKind;
 use ottla_client::{Client, NewTopic};
+use ottla_config::allowed_delay;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::application::{Application, Event, Processor, Role, Source};
+
+const ALLOWED_DELAY_MS: i64 = 15_000;
 
 /// Name, number of partitions and cleanup policy of each topic.
 const TOPICS: &[(&str, i32, Option<&str>)] = &[
@@ -175,6 +179,16 @@ pub async fn create(client: &Client) -> Result<()> {
     let storefront = [(QuotaEntityKind::User, Some("storefront".to_owned()))].into();
     let limit = ("producer_byte_rate".to_owned(), Some(1_048_576.0));
     client.alter_quotas(&storefront, &[limit], false).await?;
+
+    // With the default, these problems would appear only after several minutes.
+    for group in ["accounting", "analytics"] {
+        let delay = (
+            allowed_delay::key(group),
+            Some(ALLOWED_DELAY_MS.to_string()),
+        );
+        let all_brokers = ConfigResource::new(ResourceKind::Broker, "");
+        client.alter_configs(&all_brokers, &[delay], false).await?;
+    }
 
     // The topics come last, so a broker that knows a topic also knows its ACLs.
     for &(name, partitions, policy) in TOPICS {

@@ -22,6 +22,11 @@ use serde::Serialize;
 
 use crate::OperationError;
 
+/// Client ids of the command line, the console, and the check for the metric of problems.
+pub const OWN_CLIENT_IDS: [&str; 3] = ["ottla", CONSOLE_CLIENT_ID, MONITOR_CLIENT_ID];
+pub const CONSOLE_CLIENT_ID: &str = "ottla-console";
+pub const MONITOR_CLIENT_ID: &str = "ottla-monitor";
+
 /// A broker that takes longer is reported as missing.
 const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(5);
 
@@ -37,6 +42,9 @@ pub struct ClusterActivity {
     /// A group appears twice if its coordinator has just changed.
     #[serde(skip)]
     pub progress: Vec<GroupProgress>,
+    /// The allowed delays in the metadata, by group id.
+    #[serde(skip)]
+    pub allowed_delays_ms: BTreeMap<String, i64>,
     /// Number of dead-lettered records of each share group, since the start of the brokers.
     #[serde(skip)]
     pub dead_letters: BTreeMap<String, u64>,
@@ -168,6 +176,7 @@ impl ClusterActivity {
             refusals.extend(report.refusals.into_iter().map(|refusal| (broker, refusal)));
             merged.rebalances.extend(report.rebalances);
             merged.progress.extend(report.progress);
+            merged.allowed_delays_ms.extend(report.allowed_delays_ms);
             for (group, records) in report.dead_letters {
                 let sum = merged.dead_letters.entry(group).or_default();
                 *sum = sum.saturating_add(records);

@@ -16,12 +16,13 @@ const KEYS: [&str; 2] = [
 ];
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the controllers in a broker's configuration that this machine cannot connect to, as
-/// `HOST:PORT` or `ID@HOST:PORT`. The result is empty if the configuration cannot be described.
-pub async fn unreachable(client: &Client, broker: i32) -> Vec<String> {
+/// Returns the number of controllers in a broker's configuration, and those that this machine
+/// cannot connect to, as `HOST:PORT` or `ID@HOST:PORT`. There are none if the configuration cannot
+/// be described.
+pub async fn unreachable(client: &Client, broker: i32) -> (usize, Vec<String>) {
     let resource = ConfigResource::new(ResourceKind::Broker, broker.to_string());
     let Ok(Ok(configs)) = timeout(TIMEOUT, client.describe_configs(&resource)).await else {
-        return Vec::new();
+        return (0, Vec::new());
     };
 
     let value_of = |key: &&str| {
@@ -40,7 +41,8 @@ pub async fn unreachable(client: &Client, broker: i32) -> Vec<String> {
             }
             Some(entry.to_owned())
         });
-    join_all(checks).await.into_iter().flatten().collect()
+    let results = join_all(checks).await;
+    (results.len(), results.into_iter().flatten().collect())
 }
 
 async fn accepts_connection(address: &Address) -> bool {

@@ -8,7 +8,7 @@ use ottla_base::TopicPartition;
 use ottla_client::{Client, ClientError, Cluster, GroupState, Topic, count};
 use tokio::try_join;
 
-use crate::groups::{self, Overview};
+use crate::groups::{self, FirstRecords, Observations, Overview, RecordReader, Survey};
 
 /// The leader of each partition, if it has one.
 type Leaders = BTreeMap<TopicPartition, Option<i32>>;
@@ -43,14 +43,16 @@ pub struct Partition {
 
 pub struct Group {
     pub state: Option<GroupState>,
+    /// The verdict with its severity. `None` if the group could not be described.
+    pub status: Option<String>,
     /// Sum over all partitions with a committed offset. `None` if there are none.
     pub lag: Option<i64>,
 }
 
 impl Measurement {
     /// Measures the cluster. The sizes are 0 for brokers that do not describe their log
-    /// directories.
-    pub async fn read(client: &Client) -> Result<Self, ClientError> {
+    /// directories. `cache` serves repeated measurements.
+    pub async fn read(client: &Client, cache: &FirstRecords) -> Result<Self, ClientError> {
         let limit = client.settings().request_timeout;
         let (topics, overview) = try_join!(client.all_topics(), groups::overview(client, limit))?;
 
@@ -58,14 +60,22 @@ impl Measurement {
         let partitions: BTreeSet<TopicPartition> = leaders.keys().cloned().collect();
         let sizes = async { Ok(replica_sizes(client).await) };
         let (end_offsets, sizes) = try_join!(client.end_offsets(&partitions), sizes)?;
+        let time = Instant::now();
+
+        let reader = RecordReader {
+            cache: Some(cache),
+            ..RecordReader::UNRESTRICTED
+        };
+        let observations = Observations::read(client).await;
+        let survey = Survey::new(client, overview, observations, &reader).await;
 
         let brokers = measure_brokers(&client.cluster(), &leaders, &sizes);
         Ok(Self {
-            time: Instant::now(),
+            time,
             partitions: measure_partitions(&leaders, &end_offsets, &sizes),
             brokers,
-            missing_groups: missing_groups(&overview),
-            groups: group_lags(overview),
+            missing_groups: missing_groups(&survey.overview),
+            groups: measure_groups(survey),
         })
     }
 }
@@ -164,19 +174,20 @@ fn missing_groups(overview: &Overview) -> Vec<String> {
     reasons
 }
 
-fn group_lags(overview: Overview) -> BTreeMap<String, Group> {
-    let group = |state: &str, lag| Group {
+fn measure_groups(survey: Survey) -> BTreeMap<String, Group> {
+    let group = |state: &str, status, lag| Group {
         state: Some(GroupState::parse(state)),
+        status,
         lag,
     };
 
     let mut groups = BTreeMap::new();
-    for view in overview.groups {
-        let lag = view.known_lag();
-        groups.insert(view.group, group(view.state, lag));
+    for groups::Diagnosed { view, diagnosis } in survey.groups {
+        let measured = group(view.state, Some(diagnosis.status()), view.known_lag());
+        groups.insert(view.group, measured);
     }
-    for failed in overview.failed_groups {
-        groups.insert(failed.listed.group, group(failed.listed.state, None));
+    for failed in survey.overview.failed_groups {
+        groups.insert(failed.listed.group, group(failed.listed.state, None, None));
     }
     groups
 }

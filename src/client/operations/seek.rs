@@ -219,17 +219,14 @@ async fn after_first_unread(
 ) -> Result<NewOffsets, OperationError> {
     let mut view = groups::describe(client, group).await?;
     view.retain_partitions(|other| other.offset.is_some() && other.name() == *partition);
-    let may_read = |_: &str| true;
     // The configs are only needed for the expiry of the record.
-    let may_describe_configs = |_: &str| false;
-    groups::add_time_lag(
-        client,
-        slice::from_mut(&mut view),
-        groups::RESPONSE_TIMEOUT,
-        may_read,
-        may_describe_configs,
-    )
-    .await;
+    let reader = groups::RecordReader {
+        may_describe_configs: &|_| false,
+        ..groups::RecordReader::UNRESTRICTED
+    };
+    reader
+        .add_time_lag(client, slice::from_mut(&mut view))
+        .await;
 
     let Some(progress) = view.partitions.pop() else {
         let problem = format!("group {group} has no committed offset in {partition}");

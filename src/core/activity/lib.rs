@@ -15,6 +15,7 @@ mod clients;
 mod counters;
 mod hints;
 mod history;
+mod membership;
 mod progress;
 mod rebalances;
 mod refetches;
@@ -30,7 +31,8 @@ pub use hints::{Hint, HintKind, hints};
 pub use history::{
     History, Metric, Range, SAMPLE_INTERVAL_MS, Sample, Series, SeriesName, Subject,
 };
-pub use progress::{Commit, GroupProgress, Hold, OffsetSums, Position, Progress, Stall};
+pub use membership::{Departure, DepartureCause, Membership};
+pub use progress::{Backlog, GroupProgress, OffsetSums, Position, Progress};
 pub use rebalances::{Rebalance, Rebalances};
 pub use refetches::Refetch;
 pub use refusals::{Cause, Refusal, Refusals, RefusedClient};

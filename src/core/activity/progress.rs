@@ -1,15 +1,9 @@
-//! Recent progress of the groups with members, from which clients derive rates and find stuck
-//! partitions.
+//! Recent progress of groups, from which clients derive rates and the delay of unread records.
 //!
-//! The broker samples the committed offset and the high watermark of each partition of a group.
-//! From consecutive samples, this module derives:
-//!
-//! - A *stall*: a partition has lag, and its committed offset stays the same.
-//! - A *hold*: during a stall, an open transaction keeps the group from reading to the high
-//!   watermark. The group cannot commit records that it cannot read, so that time may not count
-//!   as waiting.
-//! - A *commit*: the sum of the committed offsets has grown. It records how long the stalls that
-//!   it ends have lasted.
+//! The coordinator samples the members of a group, and the committed offset and the high watermark
+//! of each partition. A partition with lag has a *backlog*, which records when the group last
+//! caught up. Timestamps of records cannot show that, because they may be much older than the
+//! write.
 //!
 //! The time series in `history` cannot serve this purpose: they cover fewer groups, and their sums
 //! hide one stuck partition among others that advance.
@@ -18,42 +12,48 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
-use crate::NAME_BYTES_MAX;
+use crate::{Departure, Membership, NAME_BYTES_MAX, SAMPLE_INTERVAL_MS};
 
 const GROUPS_MAX: usize = 1_000;
-/// Maximum number of partitions with lag, over all groups.
-const STALLS_MAX: usize = 10_000;
+/// Maximum number of backlogs over all groups.
+const BACKLOGS_MAX: usize = 10_000;
 /// The sums cover a little more than a minute, and the lags 10 minutes.
 const SUMS_MAX: usize = 8;
 const LAGS_MAX: usize = 60;
-/// Maximum number of commits of a group, and of holds of a stall. Newer ones displace the oldest.
-const COMMITS_MAX: usize = 8;
-const HOLDS_MAX: usize = 2;
-/// Longest wait that is reported for a lag of 1. That offset may be a transaction marker at the end
-/// of an idle partition, in which case no record has waited at all.
-const MARKER_WAIT_MAX_MS: i64 = 300_000;
-/// Time without a sample after which a group is forgotten. New members thus do not inherit the
-/// stalls of an empty group.
-const IDLE_MS: i64 = 45_000;
+const DEPARTURES_MAX: usize = 2;
+const FORMER_TOPICS_MAX: usize = 32;
+/// After a longer gap between two samples, it is unknown whether the group had members in between.
+const SAMPLE_GAP_MAX_MS: i64 = 3 * SAMPLE_INTERVAL_MS;
 
-/// Progress of one group. The lists start with the oldest sample.
+/// Progress of one group. The lists start with the oldest entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupProgress {
     pub group: String,
+    pub first_sampled_ms: i64,
+    pub sampled_ms: i64,
     pub sums: VecDeque<OffsetSums>,
     /// Lag in records.
     pub lags: VecDeque<i64>,
-    pub stalls: Vec<Stall>,
-    pub commits: VecDeque<Commit>,
-}
 
-/// A sample in which the committed offsets have advanced.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Commit {
-    pub sums: OffsetSums,
-    /// Duration of the longest stall that has ended.
-    pub waited_ms: i64,
+    /// The partitions with lag, without those of `former_topics`.
+    pub backlogs: Vec<Backlog>,
+    /// Whether partitions with lag are missing from `backlogs` because the table is full.
+    pub is_truncated: bool,
+
+    pub has_members: bool,
+    /// That of the current members, or else of the last ones.
+    pub rebalance_timeout_ms: Option<i32>,
+    /// Topics with committed offsets that these members do not subscribe to.
+    pub former_topics: BTreeSet<String>,
+
+    /// Time with members and with lag since a committed offset has last changed.
+    pub stalled_ms: i64,
+    /// The latest departures since a committed offset has last changed.
+    pub departures: VecDeque<Departure>,
+    /// Changes with each commit of a new offset. Unlike `sums`, it covers offline partitions.
+    #[serde(skip)]
+    committed_sum: i64,
 }
 
 /// Sums over the partitions whose committed offset and high watermark are both known.
@@ -66,35 +66,38 @@ pub struct OffsetSums {
     pub end: i64,
 }
 
-/// A partition with lag whose committed offset has not changed since `since_ms`.
+/// A partition in which a group has lag.
+///
+/// As for a follower in the ISR, the group has caught up to an earlier time once it reaches the end
+/// offset of that time. Records behind an open transaction do not count as written yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stall {
+pub struct Backlog {
     pub topic: String,
     pub partition: i32,
+    /// The committed offset.
     pub offset: i64,
-    /// High watermark at `since_ms`.
-    pub end: i64,
+    /// Time of the first sample with this offset and with lag.
     pub since_ms: i64,
-    /// The latest open transactions that have held back records of the partition.
-    #[serde(default)]
-    pub holds: VecDeque<Hold>,
+    /// Time of the last sample in which at most one offset after `offset` was readable. That one
+    /// may be a transaction marker, which consumers neither receive nor commit.
+    pub marker_ms: Option<i64>,
+
+    /// The group has read all records that were readable at this time. `None` if that has not
+    /// happened since its first sample.
+    pub caught_up_ms: Option<i64>,
+    /// When the group reaches this offset, `target_ms` becomes its `caught_up_ms`.
+    pub target: i64,
+    pub target_ms: i64,
 }
 
-/// An open transaction that has held back the records from `offset` on.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hold {
-    pub offset: i64,
-    /// Time of the last sample in which the transaction was open.
-    pub until_ms: i64,
-}
-
-/// Committed offset and high watermark of a partition.
+/// Committed offset and end offsets of a partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Position<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
-    pub end: i64,
+    /// High watermark. `None` if the leader has not reported it.
+    pub end: Option<i64>,
     /// Last stable offset, if it is known.
     pub stable: Option<i64>,
 }
@@ -103,213 +106,255 @@ pub struct Position<'a> {
 #[derive(Debug, Default)]
 pub struct Progress {
     groups: BTreeMap<String, GroupProgress>,
-    /// Number of stalls over all groups.
-    stall_count: usize,
+    /// Number of backlogs over all groups.
+    backlog_count: usize,
 }
 
 impl Progress {
-    /// Removes the groups without a recent sample. Call it before each round of [`Self::record`].
-    pub fn expire(&mut self, now_ms: i64) {
-        self.groups
-            .retain(|_, group| now_ms - group.sampled_ms() <= IDLE_MS);
-        self.stall_count = self.groups.values().map(|group| group.stalls.len()).sum();
+    /// Removes the groups that `keep` rejects.
+    pub fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        self.groups.retain(|group, _| keep(group));
+        self.backlog_count = self.groups.values().map(|group| group.backlogs.len()).sum();
     }
 
-    /// Adds a sample of a group's partitions. Ignores a new group if the table is full.
-    pub fn record(&mut self, group: &str, positions: &[Position<'_>], now_ms: i64) {
-        let is_full = self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(group);
-        if is_full || group.len() > NAME_BYTES_MAX || positions.is_empty() {
+    /// Adds a sample of a group. Ignores a new group if the table is full of groups with members.
+    pub fn record(
+        &mut self,
+        group: &str,
+        membership: &Membership,
+        positions: &[Position<'_>],
+        now_ms: i64,
+    ) {
+        if !self.contains(group) && (group.len() > NAME_BYTES_MAX || !self.make_room()) {
             return;
         }
 
-        let progress = self.groups.entry(group.to_owned()).or_default();
-        group.clone_into(&mut progress.group);
-        progress.add_sums(positions, now_ms);
-        progress.add_commit(positions);
+        let progress = self
+            .groups
+            .entry(group.to_owned())
+            .or_insert_with(|| GroupProgress::new(group, now_ms));
 
-        // The group can have as many stalls as the other groups leave room for.
-        self.stall_count -= progress.stalls.len();
-        progress.update_stalls(positions, STALLS_MAX - self.stall_count, now_ms);
-        self.stall_count += progress.stalls.len();
+        // The group can have as many backlogs as the other groups leave room for.
+        self.backlog_count -= progress.backlogs.len();
+        let backlogs_max = BACKLOGS_MAX - self.backlog_count;
+        progress.add_sample(membership, positions, backlogs_max, now_ms);
+        self.backlog_count += progress.backlogs.len();
     }
 
-    /// Returns the topic, the partition and the committed offset of each partition with lag in a
-    /// group's latest sample.
-    pub fn lagging(&self, group: &str) -> BTreeSet<(&str, i32, i64)> {
-        let Some(progress) = self.groups.get(group) else {
-            return BTreeSet::new();
-        };
+    pub fn contains(&self, group: &str) -> bool {
+        self.groups.contains_key(group)
+    }
 
+    /// Returns the groups that had members in their latest sample.
+    pub fn groups_with_members(&self) -> impl Iterator<Item = &str> {
+        let groups = self.groups.values().filter(|group| group.has_members);
+        groups.map(|progress| progress.group.as_str())
+    }
+
+    /// Returns the topic, the partition and the committed offset of each backlog of a group.
+    pub fn lagging(&self, group: &str) -> BTreeSet<(&str, i32, i64)> {
+        let progress = self.groups.get(group).into_iter();
         progress
-            .stalls
-            .iter()
-            .map(|stall| (stall.topic.as_str(), stall.partition, stall.offset))
+            .flat_map(|progress| &progress.backlogs)
+            .map(|backlog| (backlog.topic.as_str(), backlog.partition, backlog.offset))
             .collect()
     }
 
-    /// Returns the progress of all groups, or of `only` one. Omits the stalls that only one sample
-    /// has seen.
+    /// Returns the progress of all groups, or of `only` one.
     pub fn latest(&self, only: Option<&str>) -> Vec<GroupProgress> {
         self.groups
             .values()
             .filter(|progress| only.is_none_or(|group| progress.group == group))
-            .map(GroupProgress::with_confirmed_stalls)
+            .cloned()
             .collect()
+    }
+
+    /// Returns whether another group fits. A full table drops its oldest group without members,
+    /// preferably one without lag.
+    fn make_room(&mut self) -> bool {
+        if self.groups.len() < GROUPS_MAX {
+            return true;
+        }
+
+        let empty_groups = self.groups.values().filter(|group| !group.has_members);
+        let oldest =
+            empty_groups.min_by_key(|group| (!group.backlogs.is_empty(), group.sampled_ms));
+        let Some(oldest) = oldest.map(|progress| progress.group.clone()) else {
+            return false;
+        };
+
+        self.retain(|group| group != oldest);
+        true
     }
 }
 
 impl GroupProgress {
-    /// Returns the time of the latest sample.
-    pub fn sampled_ms(&self) -> i64 {
-        self.sums.back().map_or(0, |sums| sums.time_ms)
+    fn new(group: &str, now_ms: i64) -> Self {
+        Self {
+            group: group.to_owned(),
+            first_sampled_ms: now_ms,
+            ..Self::default()
+        }
     }
 
-    /// Returns a copy without the stalls that start with the latest sample.
-    fn with_confirmed_stalls(&self) -> Self {
-        let stalls = self
-            .stalls
-            .iter()
-            .filter(|stall| stall.since_ms < self.sampled_ms())
-            .cloned()
-            .collect();
-        Self {
-            group: self.group.clone(),
-            sums: self.sums.clone(),
-            lags: self.lags.clone(),
-            commits: self.commits.clone(),
-            stalls,
+    fn add_sample(
+        &mut self,
+        membership: &Membership,
+        positions: &[Position<'_>],
+        backlogs_max: usize,
+        now_ms: i64,
+    ) {
+        self.update_stall(membership, positions, now_ms);
+        self.update_members(membership, positions);
+
+        let mut subscribed = positions.to_vec();
+        subscribed.retain(|position| !self.former_topics.contains(position.topic));
+        self.add_sums(&subscribed, now_ms);
+        self.update_backlogs(&subscribed, backlogs_max, now_ms);
+
+        self.sampled_ms = now_ms;
+    }
+
+    /// Updates `stalled_ms` and `departures`. The other fields must still have the previous sample.
+    fn update_stall(&mut self, membership: &Membership, positions: &[Position<'_>], now_ms: i64) {
+        let offsets = positions.iter().map(|position| position.offset);
+        let committed_sum = offsets.fold(0, i64::wrapping_add);
+        let has_advanced = committed_sum != self.committed_sum;
+        self.committed_sum = committed_sum;
+
+        if has_advanced {
+            self.departures.clear();
+        }
+        if let Some(departure) = &membership.departure
+            && departure.time_ms > self.sampled_ms
+            && self.departures.back() != Some(departure)
+        {
+            push_limited(&mut self.departures, departure.clone(), DEPARTURES_MAX);
+        }
+
+        if has_advanced || self.backlogs.is_empty() {
+            self.stalled_ms = 0;
+        } else if self.has_members {
+            self.stalled_ms += (now_ms - self.sampled_ms).clamp(0, SAMPLE_GAP_MAX_MS);
+        }
+    }
+
+    /// Copies the facts about the members. An empty group keeps those of its last members.
+    fn update_members(&mut self, membership: &Membership, positions: &[Position<'_>]) {
+        self.has_members = membership.has_members;
+        if !membership.has_members {
+            return;
+        }
+
+        self.rebalance_timeout_ms = membership.rebalance_timeout_ms;
+        if let Some(subscribed) = &membership.topics {
+            let topics: BTreeSet<&str> = positions.iter().map(|position| position.topic).collect();
+            let former = topics
+                .into_iter()
+                .filter(|topic| !subscribed.contains(*topic));
+            self.former_topics = former.take(FORMER_TOPICS_MAX).map(str::to_owned).collect();
         }
     }
 
     fn add_sums(&mut self, positions: &[Position<'_>], time_ms: i64) {
+        // The rates and the chart need samples at regular intervals.
+        if time_ms - self.sampled_ms > SAMPLE_GAP_MAX_MS {
+            self.sums.clear();
+            self.lags.clear();
+        }
+
         let mut sums = OffsetSums {
             time_ms,
-            partitions: positions.len(),
             ..OffsetSums::default()
         };
         for position in positions {
-            let committed = position.offset.min(position.end);
-            sums.committed = sums.committed.saturating_add(committed);
-            sums.end = sums.end.saturating_add(position.end);
+            let Some(end) = position.end else { continue };
+            sums.partitions += 1;
+            sums.committed = sums.committed.saturating_add(position.offset.min(end));
+            sums.end = sums.end.saturating_add(end);
         }
-        let lag = sums.end.saturating_sub(sums.committed);
 
-        push_limited(&mut self.sums, sums, SUMS_MAX);
-        push_limited(&mut self.lags, lag, LAGS_MAX);
+        if sums.partitions > 0 {
+            let lag = sums.end.saturating_sub(sums.committed);
+            push_limited(&mut self.sums, sums, SUMS_MAX);
+            push_limited(&mut self.lags, lag, LAGS_MAX);
+        }
     }
 
-    /// Records a commit if the last two sums show one. The stalls must still be those of the
-    /// previous sample.
-    fn add_commit(&mut self, positions: &[Position<'_>]) {
-        let mut latest = self.sums.iter().rev();
-        let (Some(&sums), Some(previous)) = (latest.next(), latest.next()) else {
-            return;
-        };
-
-        // Sums over different numbers of partitions are not comparable.
-        if sums.partitions != previous.partitions || sums.committed <= previous.committed {
-            return;
-        }
-
-        let offsets: BTreeMap<_, _> = positions
+    /// Continues or starts a backlog for each partition with lag, and drops the other backlogs.
+    fn update_backlogs(&mut self, positions: &[Position<'_>], backlogs_max: usize, now_ms: i64) {
+        let earlier: BTreeMap<(&str, i32), &Backlog> = self
+            .backlogs
             .iter()
-            .map(|position| ((position.topic, position.partition), position.offset))
-            .collect();
-        let has_ended = |stall: &&Stall| {
-            let committed = offsets.get(&(stall.topic.as_str(), stall.partition));
-            committed.is_some_and(|offset| *offset > stall.offset)
-        };
-        let waited_ms = self
-            .stalls
-            .iter()
-            .filter(has_ended)
-            .map(|stall| stall.waited_ms(sums.time_ms))
-            .max()
-            .unwrap_or(0);
-
-        push_limited(&mut self.commits, Commit { sums, waited_ms }, COMMITS_MAX);
-    }
-
-    /// Continues or starts a stall for each partition with lag, and drops the other stalls.
-    fn update_stalls(&mut self, positions: &[Position<'_>], stalls_max: usize, now_ms: i64) {
-        let earlier: BTreeMap<(&str, i32), &Stall> = self
-            .stalls
-            .iter()
-            .map(|stall| ((stall.topic.as_str(), stall.partition), stall))
+            .map(|backlog| ((backlog.topic.as_str(), backlog.partition), backlog))
             .collect();
 
-        let lagging = positions
-            .iter()
-            .filter(|position| position.offset < position.end);
-        let mut stalls = Vec::new();
-        for position in lagging.take(stalls_max) {
-            let mut stall = match earlier.get(&(position.topic, position.partition)) {
-                Some(&stall) if stall.continues_at(position) => stall.clone(),
-                _ => Stall::starting_at(position, now_ms),
-            };
-            stall.update_holds(position, now_ms);
-            stalls.push(stall);
+        // A partition without a backlog had no lag in the previous sample, if that was complete.
+        let has_complete_sample = self.first_sampled_ms < now_ms && !self.is_truncated;
+        let caught_up_ms = has_complete_sample.then_some(self.sampled_ms);
+
+        let mut backlogs = Vec::new();
+        for position in positions {
+            let earlier = earlier.get(&(position.topic, position.partition)).copied();
+            match position.end {
+                Some(end) if position.offset >= end => {}
+                Some(end) => {
+                    let mut backlog = match earlier {
+                        Some(earlier) => earlier.clone(),
+                        None => Backlog::new(position, end, caught_up_ms, now_ms),
+                    };
+                    backlog.update(position, end, now_ms);
+                    backlogs.push(backlog);
+                }
+                // An election must not make the group look as if it had caught up.
+                None => backlogs.extend(earlier.cloned()),
+            }
         }
 
-        self.stalls = stalls;
+        self.is_truncated = backlogs.len() > backlogs_max;
+        backlogs.truncate(backlogs_max);
+        backlogs.shrink_to_fit();
+        self.backlogs = backlogs;
     }
 }
 
-impl Stall {
-    fn starting_at(position: &Position<'_>, now_ms: i64) -> Self {
+impl Backlog {
+    fn new(position: &Position<'_>, end: i64, caught_up_ms: Option<i64>, now_ms: i64) -> Self {
         Self {
             topic: position.topic.to_owned(),
             partition: position.partition,
             offset: position.offset,
-            end: position.end,
             since_ms: now_ms,
-            holds: VecDeque::new(),
+            marker_ms: None,
+            caught_up_ms,
+            target: end,
+            target_ms: now_ms,
         }
     }
 
-    /// Records a hold if an open transaction keeps the group from reading to the high watermark.
-    fn update_holds(&mut self, position: &Position<'_>, until_ms: i64) {
-        // The last stable offset is below the high watermark only while a transaction is open.
+    fn update(&mut self, position: &Position<'_>, end: i64, now_ms: i64) {
         // A group that is past the last stable offset reads uncommitted records.
-        if let Some(offset) = position.stable
-            && (position.offset..position.end).contains(&offset)
-        {
-            self.holds.retain(|hold| hold.offset != offset);
-            push_limited(&mut self.holds, Hold { offset, until_ms }, HOLDS_MAX);
+        let stable = position.stable.filter(|stable| position.offset <= *stable);
+        let readable_end = stable.unwrap_or(end).min(end);
+
+        if position.offset != self.offset {
+            self.offset = position.offset;
+            self.since_ms = now_ms;
+            self.marker_ms = None;
         }
-    }
-
-    /// Returns for how long readable records have waited for a commit.
-    fn waited_ms(&self, now_ms: i64) -> i64 {
-        // While an open transaction starts at the committed offset, the group has nothing to read.
-        // The same may be true if it starts one offset later, because the offset in between may be
-        // a transaction marker. The wait therefore begins when the last such hold was seen.
-        let held_until_ms = self
-            .holds
-            .iter()
-            .filter(|hold| hold.offset <= self.offset.saturating_add(1))
-            .map(|hold| hold.until_ms)
-            .max();
-        let waited_ms = now_ms - held_until_ms.unwrap_or(self.since_ms);
-
-        if self.may_be_marker() {
-            waited_ms.min(MARKER_WAIT_MAX_MS)
-        } else {
-            waited_ms
+        if readable_end <= self.offset.saturating_add(1) {
+            self.marker_ms = Some(now_ms);
         }
-    }
 
-    /// Returns whether the stall began with a lag of 1. That offset may be a transaction marker,
-    /// which consumers neither receive nor commit.
-    fn may_be_marker(&self) -> bool {
-        self.end.saturating_sub(self.offset) == 1
-    }
-
-    /// Returns whether a later position of the partition belongs to the same stall.
-    fn continues_at(&self, position: &Position<'_>) -> bool {
-        // If only a marker was outstanding, the real wait starts when the next record arrives.
-        let has_grown_after_marker = self.may_be_marker() && self.end != position.end;
-        self.offset == position.offset && !has_grown_after_marker
+        let has_reached_target = self.offset >= self.target;
+        if has_reached_target {
+            self.caught_up_ms = Some(self.target_ms);
+        }
+        // Without new readable records, the target is also valid for the present time.
+        if has_reached_target || readable_end <= self.target {
+            self.target = readable_end;
+            self.target_ms = now_ms;
+        }
     }
 }
 
@@ -325,68 +370,77 @@ fn push_limited<T>(values: &mut VecDeque<T>, value: T, len_max: usize) {
 mod tests {
     use super::*;
 
-    /// Records the committed offset and the end of each partition. Returns the partition and the
-    /// start of each stall.
-    fn record(progress: &mut Progress, time_s: i64, offsets: &[(i64, i64)]) -> Vec<(i32, i64)> {
-        let positions = (0..)
-            .zip(offsets)
-            .map(|(partition, &(offset, end))| Position {
-                topic: "t",
-                partition,
-                offset,
-                end,
-                stable: None,
-            });
-        progress.expire(time_s * 1000);
-        progress.record("g", &Vec::from_iter(positions), time_s * 1000);
-
-        progress
-            .latest(None)
-            .into_iter()
-            .flat_map(|group| group.stalls)
-            .map(|stall| (stall.partition, stall.since_ms / 1000))
-            .collect()
+    fn with_members() -> Membership {
+        Membership {
+            has_members: true,
+            ..Membership::default()
+        }
     }
 
-    #[test]
-    fn a_partition_stalls_while_the_others_advance() {
-        let progress = &mut Progress::default();
-        assert_eq!(record(progress, 0, &[(5, 9), (5, 9), (5, 5)]), []);
-        assert_eq!(record(progress, 10, &[(5, 20), (15, 20), (5, 5)]), [(0, 0)]);
-        assert_eq!(
-            record(progress, 20, &[(6, 30), (15, 30), (5, 5)]),
-            [(1, 10)]
-        );
-
-        // The group has had no members in between.
-        assert_eq!(record(progress, 90, &[(6, 30), (15, 30), (5, 5)]), []);
-    }
-
-    #[test]
-    fn the_wait_at_a_transaction_marker_does_not_count() {
-        let progress = &mut Progress::default();
-        record(progress, 0, &[(5, 6)]);
-        assert_eq!(record(progress, 10, &[(5, 6)]), [(0, 0)]);
-        assert_eq!(record(progress, 20, &[(5, 8)]), []);
-        assert_eq!(record(progress, 30, &[(5, 10)]), [(0, 20)]);
-    }
-
-    #[test]
-    fn an_idle_night_at_a_marker_is_no_commit_interval() {
-        let stall = Stall {
-            offset: 5,
-            end: 6,
-            ..Stall::default()
+    /// Records the committed offset and the end of each partition.
+    fn record(
+        progress: &mut Progress,
+        time_s: i64,
+        offsets: &[(i64, Option<i64>)],
+    ) -> GroupProgress {
+        let position = |(partition, &(offset, end))| Position {
+            topic: "t",
+            partition,
+            offset,
+            end,
+            stable: None,
         };
-        assert_eq!(stall.waited_ms(36_000_000), MARKER_WAIT_MAX_MS);
+        let positions = Vec::from_iter((0..).zip(offsets).map(position));
+
+        progress.record("g", &with_members(), &positions, time_s * 1000);
+        progress.latest(Some("g")).remove(0)
     }
 
     #[test]
-    fn the_number_of_stalls_is_limited() {
+    fn a_group_has_caught_up_when_it_reaches_an_earlier_end() {
         let progress = &mut Progress::default();
-        let offsets = vec![(0, i64::MAX); STALLS_MAX + 1];
+        let mut caught_up_s = |time_s, offset, end| {
+            let group = record(progress, time_s, &[(offset, end)]);
+            group.backlogs[0].caught_up_ms.map(|time_ms| time_ms / 1000)
+        };
 
-        record(progress, 0, &offsets);
-        assert_eq!(record(progress, 10, &offsets).len(), STALLS_MAX);
+        assert_eq!(caught_up_s(10, 5, Some(9)), None);
+        assert_eq!(caught_up_s(20, 8, Some(20)), None);
+        assert_eq!(caught_up_s(30, 9, Some(30)), Some(10));
+        // The partition has no leader.
+        assert_eq!(caught_up_s(40, 20, None), Some(10));
+        assert_eq!(caught_up_s(50, 29, Some(50)), Some(10));
+        assert_eq!(caught_up_s(60, 45, Some(60)), Some(30));
+    }
+
+    #[test]
+    fn the_number_of_backlogs_is_limited() {
+        let progress = &mut Progress::default();
+        let offsets = vec![(0, Some(i64::MAX)); BACKLOGS_MAX + 1];
+
+        let group = record(progress, 10, &offsets);
+        assert_eq!(group.backlogs.len(), BACKLOGS_MAX);
+        assert!(group.is_truncated);
+    }
+
+    #[test]
+    fn short_lived_groups_displace_neither_members_nor_lag() {
+        let progress = &mut Progress::default();
+        let lagging = Position {
+            topic: "t",
+            partition: 0,
+            offset: 0,
+            end: Some(9),
+            stable: None,
+        };
+        progress.record("running", &with_members(), &[], 0);
+        progress.record("crashed", &Membership::default(), &[lagging], 0);
+
+        for time_ms in 1..3000 {
+            progress.record(&time_ms.to_string(), &Membership::default(), &[], time_ms);
+        }
+
+        assert_eq!(progress.latest(None).len(), GROUPS_MAX);
+        assert!(["running", "crashed", "2999"].map(|id| progress.contains(id)) == [true; 3]);
     }
 }

@@ -6,7 +6,7 @@
 //! The request is *private* in that only Ottla implements it. An *application* is the set of
 //! connections with the same principal and the same client id, apart from a trailing number or
 //! UUID. It has one *row* for each topic that it writes or reads. The *progress* of a group is its
-//! recent offsets and lags, with its *stalls*: partitions that have lag but no new commit.
+//! recent offsets and lags, with a *backlog* for each partition that has lag.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ pub struct Query {
     pub applications: bool,
     pub refusals: bool,
     pub rebalances: bool,
-    /// Selects the progress and the dead letters of groups.
+    /// Selects the progress, the allowed delays and the dead letters of groups.
     /// The applications then have only their groups and their reads.
     pub progress: bool,
     /// Selects the traffic of the partitions that the broker leads.
@@ -61,6 +61,8 @@ pub struct Report {
     pub refusals: Vec<Refusal>,
     pub rebalances: Vec<Rebalance>,
     pub progress: Vec<GroupProgress>,
+    /// The allowed delays in the metadata, by group id. -1 stands for a muted group.
+    pub allowed_delays_ms: BTreeMap<String, i64>,
     /// Number of records that the broker has written to the dead-letter queue of each share group
     /// since its start.
     pub dead_letters: BTreeMap<String, u64>,
@@ -181,10 +183,15 @@ impl Report {
             .retain(|rebalance| may_describe_group(&rebalance.group));
         self.progress.retain_mut(|progress| {
             progress
-                .stalls
-                .retain(|stall| may_describe_topic(&stall.topic));
+                .backlogs
+                .retain(|backlog| may_describe_topic(&backlog.topic));
+            progress
+                .former_topics
+                .retain(|topic| may_describe_topic(topic));
             may_describe_group(&progress.group)
         });
+        self.allowed_delays_ms
+            .retain(|group, _| may_describe_group(group));
         self.dead_letters
             .retain(|group, _| may_describe_group(group));
 
@@ -227,6 +234,7 @@ impl Report {
             self.refusals.truncate(self.refusals.len() / 2);
             self.rebalances.truncate(self.rebalances.len() / 2);
             self.progress.truncate(self.progress.len() / 2);
+            self.allowed_delays_ms.clear();
             self.dead_letters.clear();
             self.series.truncate(self.series.len() / 2);
             self.traffic.truncate(self.traffic.len() / 2);

@@ -19,6 +19,7 @@
 //! 6. Other configurations: `client` reads that of a client, [`releases`] and [`zookeeper`] cover
 //!    older releases of Kafka, and [`vendors`] covers other distributions.
 
+pub mod allowed_delay;
 pub mod alter;
 mod authorizer;
 pub mod balancer;

@@ -28,6 +28,7 @@ pub mod config;
 pub mod consumer;
 pub mod consumer_protocol;
 mod machine;
+mod membership;
 pub mod modern_group;
 mod offsets;
 pub mod records;

@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use ottla_activity::Rebalance;
+use ottla_activity::{Membership, Rebalance};
 use ottla_base::ErrorCode;
 
 use crate::command::*;
@@ -87,6 +87,9 @@ pub struct CountOffsets;
 /// Returns the rebalances since the previous such request, for monitoring.
 pub struct TakeRebalances;
 
+/// Returns the facts about the members of the group with this id, or `None` if it does not exist.
+pub struct DescribeMembership(pub String);
+
 /// Lists the partitions for which the group with this id has a share state.
 pub struct ListShareStates(pub String);
 
@@ -149,6 +152,10 @@ requests! {
     TakeRebalances => Vec<Rebalance> {
         _ => Command::TakeRebalances;
         Response::Rebalances(rebalances) => rebalances;
+    }
+    DescribeMembership => Option<Membership> {
+        DescribeMembership(id) => Command::DescribeMembership(id);
+        Response::Membership(membership) => membership;
     }
     Arc<ListGroups> => Vec<ListedGroup> {
         filter => Command::List(filter);

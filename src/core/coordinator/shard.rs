@@ -310,6 +310,7 @@ impl GroupShard {
             }
             Command::DeleteGroups(ids) => self.delete_groups(ids, token),
             Command::CountOffsets => respond(Response::OffsetCount(self.offsets.count())),
+            Command::DescribeMembership(id) => respond(Response::Membership(self.membership(&id))),
             Command::TakeRebalances => {
                 let rebalances = self.rebalances.take();
                 respond(Response::Rebalances(rebalances))

@@ -96,7 +96,7 @@ fn a_missing_controller_is_not_blamed_on_a_broker() {
     let (code, out, error) = ottla.spawn("cluster health --wait 1s").finish();
     assert!(code == Some(1) && !error.contains("waiting"), "{error}");
     assert!(
-        out.contains(&format!("Controller {at} is down")) && !out.contains("Broker 2"),
+        out.contains(&format!("controller at {at} is down")) && !out.contains("Broker 2"),
         "{out}"
     );
 

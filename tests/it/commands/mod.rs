@@ -22,6 +22,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ottla_testing::Cluster;
 
+use crate::cluster::until;
 use crate::node::Node;
 use crate::program;
 
@@ -442,7 +443,7 @@ fn a_group_is_described_with_its_time_lag_and_verdict() {
     ottla.ok("group seek g --to start --topic t -y");
 
     let text = ottla.ok("group describe g --observe 100ms");
-    let verdict = "Status       no members. The group has no members, and a lag of 1 record and ";
+    let verdict = "no members (warning). The group has no members, and a lag of 1 record and ";
     assert!(
         text.contains(verdict) && text.contains(" d\nStatus"),
         "{text}"
@@ -457,6 +458,49 @@ fn a_group_is_described_with_its_time_lag_and_verdict() {
     );
     assert_eq!(group["partitions"][0]["expiry"], "no_time_limit");
     assert_eq!(group["diagnosis"]["verdict"], "no_members");
+}
+
+#[test]
+fn the_allowed_delay_decides_whether_a_group_is_a_problem() {
+    let (_node, ottla) = start();
+    ottla.create("-p 1 --topic-config retention.ms=-1");
+    ottla.produce_json("", "{\"value\":\"a\",\"timestamp\":1000}\n");
+    ottla.ok("group seek g --to start --topic t -y");
+    let wait_for_status = |status: &str| {
+        until(status, || {
+            ottla.ok("group list").trim_end().ends_with(status)
+        });
+    };
+
+    assert!(
+        ottla
+            .ok("health")
+            .contains("Warning: Group g has unread records.")
+    );
+
+    ottla.ok("group allow-delay g 1h");
+    wait_for_status("no members (error)");
+    let (code, report, _) = ottla.spawn("health").finish();
+    assert!(
+        code == Some(1) && report.contains("Group g has unread records."),
+        "{report}"
+    );
+    ottla.ok("health --cluster-only");
+    ottla.ok("health --wait 1s");
+
+    ottla.ok("group mute g");
+    wait_for_status("no members (muted)");
+    assert!(!ottla.ok("health").contains("Group g"));
+
+    ottla.ok("group allow-delay g default");
+    wait_for_status("no members (warning)");
+
+    let invalid = "config set broker/default ottla.group.allowed.delay.ms.g=soon";
+    let (code, _, error) = ottla.spawn(invalid).finish();
+    assert!(
+        code == Some(1) && error.contains("positive number"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn a_visitor_fixes_the_problems_of_the_demo() {
     until("accounting is stuck", || demo.refunds_offset() == malformed);
     demo.wait_for(
         "group describe accounting",
-        "stuck. A consumer fetches offset",
+        "stuck (error). A consumer fetches offset",
     );
 
     writeln!(demo.child.stdin.as_ref().unwrap()).unwrap();

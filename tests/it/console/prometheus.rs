@@ -187,7 +187,8 @@ fn a_node_serves_the_documented_metrics() {
     // `compat/comparisons/monitoring` and `compat/system/tiered`.
     let optional = "_errors_ _throttle _certificate_ ottla_client_ _balancer_blocked_ \
                     topicmetrics_remote topicmetrics_buildremote ottla_tiered_ _deadletterqueue \
-                    produce_byte_rate fetch_byte_rate request_request_time _consumerlag";
+                    produce_byte_rate fetch_byte_rate request_request_time _consumerlag \
+                    ottla_problems";
     let is_expected =
         |name: &&str| served.contains(name) || !optional.split(' ').any(|part| name.contains(part));
     assert_eq!(served, catalog.names().filter(is_expected).collect());

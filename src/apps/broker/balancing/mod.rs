@@ -20,16 +20,16 @@ use futures::FutureExt as _;
 use ottla_activity::Query;
 use ottla_api::Node;
 use ottla_api::activity::BalancerState;
-use ottla_client::{Client, ClientError, ClientSettings};
+use ottla_client::{Client, ClientError};
 use ottla_client_operations::balancer::{Driver, PERMISSIONS, Progress, Role};
-use ottla_config::{Address, SettingError};
+use ottla_config::SettingError;
 use ottla_metadata::Image;
 use ottla_peers::PeerSettings;
-use ottla_peers::brokers::Connector;
 use tokio::sync::watch::{self, error::RecvError};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{info, warn};
 
+use super::own_client;
 use triggers::{Triggers, has_work};
 
 const CLIENT_ID: &str = "ottla-balancer";
@@ -275,42 +275,12 @@ impl Task<'_> {
             return Ok(client.clone());
         }
 
-        let node_id = self.node.config.node_id;
-        let listener = &self.node.config.listeners.inter_broker;
-        let failure = |why: &dyn ToString| Failure {
-            message: format!(
-                "the broker cannot connect to listener {listener}: {}",
-                why.to_string()
-            ),
+        let settings =
+            own_client::settings(self.node, image, self.peers, CLIENT_ID, REQUEST_TIMEOUT);
+        let settings = settings.map_err(|message| Failure {
+            message,
             is_temporary: false,
-        };
-
-        let peers = self.peers.clone().map_err(|error| failure(&error))?;
-        let peers = PeerSettings {
-            client_id: CLIENT_ID.to_owned(),
-            ..peers
-        };
-
-        let endpoint = image
-            .brokers
-            .get(&node_id)
-            .and_then(|broker| broker.endpoint(listener))
-            .ok_or_else(|| failure(&"it is not advertised"))?;
-        let address = Address {
-            host: endpoint.host.clone(),
-            port: endpoint.port,
-        };
-
-        let connector = Connector::Network(peers);
-        // The client gets no time for retries, because the next round repeats a failed one.
-        let api_timeout = Duration::ZERO;
-        let settings = ClientSettings::inside_broker(
-            node_id,
-            address,
-            connector,
-            REQUEST_TIMEOUT,
-            api_timeout,
-        );
+        })?;
         let client = Arc::new(Client::connect(settings).await?);
 
         self.client = Some(client.clone());

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ottla_client::{Client, ClientError};
+use ottla_client_operations::groups::FirstRecords;
 use ottla_client_operations::measurement::Measurement;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -64,9 +65,10 @@ impl Top {
     /// Prints one view. The rates need two measurements.
     async fn print(&self, client: &Client) -> Result<(), CommandError> {
         let mut history = History::default();
-        history.add(Measurement::read(client).await?);
+        let cache = FirstRecords::default();
+        history.add(Measurement::read(client, &cache).await?);
         sleep(self.interval).await;
-        history.add(Measurement::read(client).await?);
+        history.add(Measurement::read(client, &cache).await?);
 
         let view = history.view(Order::default());
         self.output.print(&view, || {
@@ -81,13 +83,14 @@ impl Top {
     /// Updates the view until the user quits.
     async fn show(&self, client: &Client) -> Result<(), CommandError> {
         let mut dashboard = Dashboard::open()?;
+        let cache = FirstRecords::default();
         let mut ticks = interval(self.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         loop {
             let mut measurement = std::pin::pin!(async {
                 ticks.tick().await;
-                Measurement::read(client).await
+                Measurement::read(client, &cache).await
             });
 
             // Handle keys while the measurement is pending, without starting it again.

@@ -81,6 +81,8 @@ struct Group {
     state: &'static str,
     lag: Option<i64>,
     lag_change_per_second: Option<i64>,
+    /// As in `ottla group list`.
+    status: Option<String>,
 }
 
 impl TopicColumn {
@@ -199,7 +201,8 @@ impl View {
             .column(GroupColumn::Lag.heading(), |group| or_dash(group.lag))
             .column(GroupColumn::Trend.heading(), |group| {
                 or_dash(group.lag_change_per_second.map(trend))
-            });
+            })
+            .column("STATUS", |group| or_dash(group.status.as_ref()));
 
         [brokers.lines(), topics.lines(), groups.lines()]
     }
@@ -320,6 +323,7 @@ fn group_rows(last: &Measurement, first: &Measurement) -> Vec<Group> {
             state: group.state.map_or("Unknown", GroupState::name),
             lag: group.lag,
             lag_change_per_second,
+            status: group.status.clone(),
         });
     }
     rows

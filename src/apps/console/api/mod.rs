@@ -20,6 +20,7 @@ mod node;
 mod openapi_tests;
 mod paging;
 mod partition_figures;
+mod problems;
 mod records;
 mod schemas;
 mod search;
@@ -43,6 +44,7 @@ pub fn routes() -> Vec<Route> {
         groups::routes(),
         lineage::routes(),
         node::routes(),
+        problems::routes(),
         records::routes(),
         schemas::routes(),
         search::routes(),

@@ -41,7 +41,7 @@ use super::quota::{Throttles, WAIT_MAX};
 use crate::Sources;
 use crate::budget::Account;
 
-pub const CLIENT_ID: &str = "ottla-console";
+pub const CLIENT_ID: &str = ottla_client_operations::clients::CONSOLE_CLIENT_ID;
 
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// Size of a Fetch response without partitions, in the version in which it is largest.

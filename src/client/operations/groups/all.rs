@@ -57,9 +57,18 @@ pub struct Scope<'a> {
     pub reads: Option<Filter<'a>>,
     /// As for [`describe_visible`](super::describe_visible).
     pub may_describe: Filter<'a>,
+    /// Selects only the groups that this broker coordinates.
+    pub coordinator: Option<i32>,
 }
 
 impl Scope<'_> {
+    pub const ALL: Self = Self {
+        group: &|_| true,
+        reads: None,
+        may_describe: &|_| true,
+        coordinator: None,
+    };
+
     /// Returns whether `reads` selects a group with these partitions.
     fn selects_readers_of(&self, partitions: &BTreeSet<TopicPartition>) -> bool {
         match self.reads {
@@ -74,13 +83,8 @@ impl Scope<'_> {
 /// Each broker has `limit` to return its groups, and `limit` again to return its end offsets. Fails
 /// only if no broker returns the cluster metadata.
 pub async fn overview(client: &Client, limit: Duration) -> Result<Overview, ClientError> {
-    let all = Scope {
-        group: &|_| true,
-        reads: None,
-        may_describe: &|_| true,
-    };
     let (overview, topics) =
-        tokio::try_join!(overview_of(client, all, limit), client.all_topics())?;
+        tokio::try_join!(overview_of(client, Scope::ALL, limit), client.all_topics())?;
 
     Ok(Overview {
         offline_offsets_partitions: offline_offsets_partitions(&topics),
@@ -100,6 +104,10 @@ pub async fn overview_of(
     let deadline = Instant::now() + limit;
     let mut requests = Vec::new();
     for node in cluster.nodes.values() {
+        if scope.coordinator.is_some_and(|id| id != node.id) {
+            continue;
+        }
+
         let request = until(deadline, client.groups_of_coordinator(node, scope.group));
         requests.push(async move { (node.id, request.await) });
     }
@@ -139,7 +147,7 @@ struct Selection {
 }
 
 /// Selects the groups that read the topics of `scope`, and hides the topics that the user may not
-/// describe. A group without a description is always reported as failed.
+/// describe. A group without a description is reported as failed.
 fn select_groups(groups: BTreeMap<String, CoordinatedGroup>, scope: Scope<'_>) -> Selection {
     let mut selection = Selection::default();
     for group in groups.into_values() {
@@ -151,6 +159,8 @@ fn select_groups(groups: BTreeMap<String, CoordinatedGroup>, scope: Scope<'_>) -
                     selection.described.push((description, offsets));
                 }
             }
+            // The group was deleted between two requests.
+            Err(error) if error.code == ErrorCode::GroupIdNotFound => {}
             Err(error) => selection.failed_groups.push(FailedGroup {
                 listed: group.listed.into(),
                 code: error.code,

@@ -2,94 +2,158 @@
 //!
 //! The *verdict* of a consumer group says whether it keeps up with its topics, and if not, why.
 
+use ottla_activity::{Departure, DepartureCause};
 use ottla_client::count;
 
-use super::verdict::{CURRENT_MS, has_unknown_end, is_past_end, unassigned_topics};
-use super::{Diagnosis, GroupView, OpenTransaction, Rebalances, StallCause, Trend, Verdict};
+use super::verdict::{
+    CURRENT_MS, DEFAULT_ALLOWED_DELAY_MS, Evidence, has_unknown_end, is_past_end,
+};
+use super::{AllowedDelay, Diagnosis, GroupView, OpenTransaction, Trend, Verdict};
 
 /// Returns the text for [`Diagnosis::explanation`].
-pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
+pub(super) fn explanation(
+    group: &GroupView,
+    diagnosis: &Diagnosis,
+    evidence: &Evidence<'_>,
+) -> String {
+    let mut sentences = verdict_sentences(group, diagnosis);
+
+    let deleted = evidence.deleted_records();
+    if deleted > 0 {
+        let records = count(deleted as usize, "unread record");
+        sentences.push(format!("{records} have been deleted"));
+    }
+
+    let mut lagging = group.partitions.iter().filter(|view| view.has_lag());
+    if let Some(former) = lagging.find(|view| evidence.former_topics.contains(&*view.topic)) {
+        sentences.push(format!(
+            "No member reads {}, which has unread records",
+            former.topic
+        ));
+    }
+
+    sentences.join(". ") + "."
+}
+
+/// Returns the sentences without their full stops.
+fn verdict_sentences(group: &GroupView, diagnosis: &Diagnosis) -> Vec<String> {
     let lag = lag_text(group);
-    let rates = diagnosis.trend.map(rates_text).unwrap_or_default();
+    let has_lag = format!("The group has {lag}");
+    let rates = diagnosis
+        .trend
+        .map(|trend| rates_text(trend, diagnosis.catch_up_ms));
 
-    let sentence = match &diagnosis.verdict {
-        Verdict::NoMembers => format!("The group has no members, and {lag}"),
-        Verdict::Rebalancing { rebalances } => rebalances_text(rebalances.as_ref()),
-
+    let (first, second) = match &diagnosis.verdict {
         Verdict::Blocked {
             topic,
             partition,
             transaction,
         } => {
-            let text = waiting_text(&format!("{topic}-{partition}"), transaction);
+            let mut text = waiting_text(&format!("{topic}-{partition}"), transaction);
             // Coordinators list only the transactional ids that the user may describe, so the text
             // does not claim that an unlisted transaction hangs.
-            let is_unlisted = transaction.is_ongoing == Some(false);
-            if is_unlisted {
-                text + ", which is not ongoing for any transactional id that you may describe"
-            } else {
-                text
+            if transaction.is_ongoing == Some(false) {
+                text += ", which is not ongoing for any transactional id that you may describe";
             }
+            (text, None)
         }
         Verdict::Waiting {
             topic,
             partition,
             transaction,
-        } => waiting_text(&format!("{topic}-{partition}"), transaction),
+        } => (
+            waiting_text(&format!("{topic}-{partition}"), transaction),
+            None,
+        ),
 
-        Verdict::Throttled { throttle } => {
-            let entity = &throttle.entity;
-            format!("The quota for fetches of {entity} throttles the group, which has {lag}")
-        }
-
+        Verdict::Stuck {
+            topic,
+            partition,
+            offset,
+            is_refetched: true,
+            ..
+        } => (
+            format!("A consumer fetches offset {offset} of {topic}-{partition} repeatedly"),
+            Some("It may fail on this record or on a later one".to_owned()),
+        ),
         Verdict::Stuck {
             topic,
             partition,
             offset,
             stalled_ms,
             stuck_partitions,
-            cause,
             ..
         } => {
             let position = format!("offset {offset} of {topic}-{partition}");
-            stuck_text(&position, *stalled_ms, *stuck_partitions, *cause)
+            (stall_text(&position, *stalled_ms, *stuck_partitions), None)
         }
 
-        Verdict::Reading { uncommitted_ms } | Verdict::NotCommitting { uncommitted_ms } => {
-            let time = duration_text(*uncommitted_ms);
-            format!(
-                "The consumers fetch new records, and have not committed them for at least {time}"
-            )
-        }
+        Verdict::Failed { departure } => (
+            departure_text(departure, group.time_ms),
+            Some(format!(
+                "The group has not advanced since then, and has {lag}"
+            )),
+        ),
+        Verdict::NoMembers { departure } => (
+            format!("The group has no members, and {lag}"),
+            departure
+                .as_ref()
+                .map(|departure| departure_text(departure, group.time_ms)),
+        ),
 
-        Verdict::Skewed {
-            topic,
-            partition,
-            lag_percent,
-            ..
-        } => {
-            format!("Partition {topic}-{partition} has {lag_percent} % of the lag")
+        Verdict::Throttled { throttle } => {
+            let entity = &throttle.entity;
+            let text =
+                format!("The quota for fetches of {entity} throttles the group, which has {lag}");
+            (text, None)
         }
+        Verdict::Late {
+            topic, partition, ..
+        } => (late_text(&format!("{topic}-{partition}"), diagnosis), rates),
 
-        Verdict::FallingBehind => rates,
-        Verdict::CatchingUp => {
-            let time = duration_text(diagnosis.catch_up_ms.unwrap_or_default());
-            format!("{rates}, and catches up in about {time}")
+        Verdict::Rebalancing => (
+            "The group is assigning partitions to its members".to_owned(),
+            None,
+        ),
+        Verdict::RecordsDeleted => (has_lag, None),
+        Verdict::Behind => (has_lag, rates),
+        Verdict::Unknown => (unknown_text(group), None),
+        Verdict::Current if diagnosis.known_lag == Some(0) => (has_lag, None),
+        Verdict::Current => {
+            let text = format!("The group is at most {} behind", duration_text(CURRENT_MS));
+            (text, None)
         }
-        Verdict::Behind => format!("The group has {lag}"),
-        Verdict::Unknown => unknown_text(group),
-        Verdict::Current if diagnosis.known_lag == Some(0) => format!("The group has {lag}"),
-        Verdict::Current => format!("The group is at most {} behind", duration_text(CURRENT_MS)),
     };
 
-    with_unassigned_topic(sentence, group)
+    [first].into_iter().chain(second).collect()
 }
 
-/// Ends the sentence, and adds another one if a topic with lag has no reader.
-fn with_unassigned_topic(sentence: String, group: &GroupView) -> String {
-    match unassigned_topics(group).first() {
-        Some(topic) => format!("{sentence}. No member reads {topic}, which has unread records."),
-        None => sentence + ".",
+fn late_text(partition: &str, diagnosis: &Diagnosis) -> String {
+    let delay = duration_text(diagnosis.delay_ms);
+    let allowed = duration_text(match diagnosis.allowed_delay {
+        AllowedDelay::Ms(allowed_ms) => allowed_ms,
+        AllowedDelay::Default | AllowedDelay::Muted => DEFAULT_ALLOWED_DELAY_MS,
+    });
+    format!(
+        "A record of {partition} has waited for {delay}, which is more than the allowed {allowed}"
+    )
+}
+
+fn departure_text(departure: &Departure, now_ms: i64) -> String {
+    let event = match departure.cause {
+        DepartureCause::PollTimeout => "The last member exceeded max.poll.interval.ms",
+        DepartureCause::SessionTimeout => "The session of the last member expired",
+        DepartureCause::RebalanceTimeout => "The last member did not complete a rebalance",
+        DepartureCause::Left => "The last member left",
+    };
+    let age = duration_text(now_ms.saturating_sub(departure.time_ms).max(0));
+
+    match &departure.reason {
+        Some(reason) => format!(
+            "{event} {age} ago (its reason: {})",
+            reason.trim_end_matches('.')
+        ),
+        None => format!("{event} {age} ago"),
     }
 }
 
@@ -97,20 +161,6 @@ fn waiting_text(partition: &str, transaction: &OpenTransaction) -> String {
     let name = transaction_text(transaction);
     let offset = transaction.first_offset;
     format!("The group waits at offset {offset} of {partition} for {name}")
-}
-
-fn stuck_text(position: &str, stalled_ms: i64, partitions: usize, cause: StallCause) -> String {
-    let stall = stall_text(position, stalled_ms, partitions);
-    match cause {
-        StallCause::Refetching => format!(
-            "A consumer fetches {position} repeatedly. It may fail on this record or on a later one"
-        ),
-        StallCause::NotCommitting => {
-            format!("{stall}. Its consumers still fetch, but usually commit much sooner")
-        }
-        StallCause::NotFetching => format!("{stall}. Its consumers do not fetch from the topic"),
-        StallCause::Unknown => stall,
-    }
 }
 
 /// Describes where and for how long the group has been stuck. `partitions` includes the partition
@@ -159,20 +209,6 @@ fn lag_text(group: &GroupView) -> String {
     text
 }
 
-fn rebalances_text(rebalances: Option<&Rebalances>) -> String {
-    let Some(recent) = rebalances.filter(|recent| recent.count > 0) else {
-        return "The group is assigning partitions to its members".to_owned();
-    };
-
-    let number = count(recent.count, "rebalance");
-    let period = duration_text(recent.period_ms);
-    let mut text = format!("The group has had {number} in {period}");
-    if let Some(reason) = &recent.last_reason {
-        text += &format!(" (last reason: {reason})");
-    }
-    text
-}
-
 fn transaction_text(transaction: &OpenTransaction) -> String {
     match (&transaction.transactional_id, transaction.producer_id) {
         (Some(id), _) => format!("the open transaction of {id}"),
@@ -200,7 +236,7 @@ fn unknown_text(group: &GroupView) -> String {
     "The group has no committed offsets".to_owned()
 }
 
-fn rates_text(trend: Trend) -> String {
+fn rates_text(trend: Trend, catch_up_ms: Option<i64>) -> String {
     let format_rate = |rate: f64| {
         let decimals = if rate > 0.0 && rate < 10.0 { 2 } else { 0 };
         format!("{rate:.decimals$}")
@@ -208,7 +244,14 @@ fn rates_text(trend: Trend) -> String {
 
     let read = format_rate(trend.read_per_second);
     let written = format_rate(trend.written_per_second);
-    format!("The group reads {read} records/s while {written} are written")
+    let rates = format!("It commits {read} records/s while {written} are written");
+    match catch_up_ms {
+        Some(time_ms) => format!(
+            "{rates}, and catches up in about {}",
+            duration_text(time_ms)
+        ),
+        None => rates,
+    }
 }
 
 /// Formats a duration in one unit, rounded down: `90 s`, `12 min`, `5 h` or `3 d`. A unit is used

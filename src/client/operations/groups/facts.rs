@@ -1,137 +1,220 @@
-//! Facts about a group that only the brokers know. The Kafka protocol does not report them.
+//! Facts about a group that the Kafka protocol does not report, and the figures that follow from
+//! them.
 //!
-//! Ottla's coordinators *sample* the offsets of their groups periodically. A `Commit` is a sample
-//! in which the committed offsets have advanced. It has the sums of the committed offsets and of
-//! the end offsets over the partitions, and the time for which unread records had waited for it.
-//!
-//! These facts distinguish a group that is stuck from one that merely commits rarely. `CURRENT_MS`
-//! is the delay up to which a group counts as keeping up.
+//! The *delay* of a partition is the time for which its first unread record has waited. The
+//! coordinator's *backlog* of the partition limits it from both sides, so that neither old nor
+//! missing timestamps mislead.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
-use ottla_activity::{Commit, Refetch};
+use ottla_activity::{Backlog, GroupProgress, Refetch};
 use ottla_base::TopicPartition;
+use ottla_client::configs::{ConfigResource, ResourceKind};
+use ottla_client::{Client, ClientError};
+use ottla_config::allowed_delay;
+use serde::Serialize;
 
-use super::verdict::CURRENT_MS;
-use super::{PartitionView, Rebalances, Throttle, Trend};
+use super::PartitionView;
 
-/// Minimum number of commits that show the commit interval. The start of a consumer and each
-/// rebalance cause an early commit.
-const COMMITS_MIN: usize = 4;
-/// Longest gap between commits that counts as frequent. With longer gaps, the rates of the last
-/// minute depend more on the times of the commits than on the progress of the group.
-const FREQUENT_MS: i64 = 25_000;
-/// A longer wait counts in full only if it has occurred twice, because a single one may have been a
-/// hang.
-const SINGLE_WAIT_MAX_MS: i64 = 300_000;
+/// Shortest period for a trend. Most consumers commit every 5 s, so the rates of a shorter period
+/// mostly reflect the times of the commits.
+const TREND_MIN_MS: i64 = 15_000;
 
-/// The observations of Ottla's brokers about one group. The default has no observations, as for a
-/// cluster of Apache Kafka.
+/// The facts about one group. The default has none, as for a cluster of Apache Kafka.
 #[derive(Clone, Debug, Default)]
-pub struct BrokerFacts {
-    pub rebalances: Option<Rebalances>,
+pub struct Facts<'a> {
+    pub allowed_delay: AllowedDelay,
+    /// `None` unless the coordinator or the caller has sampled the group.
+    pub progress: Option<&'a GroupProgress>,
+    /// Whether the coordinator has reported its samples, even if it has none of this group.
+    pub is_observed: bool,
     /// Set if the brokers currently throttle a member.
     pub throttle: Option<Throttle>,
-    /// The latest commits, the oldest first. `None` if the coordinator has not reported its
-    /// observations.
-    pub commits: Option<Vec<Commit>>,
-    /// The topics that the consumers have recently fetched from, each with the largest distance
-    /// from the log end.
-    pub fetch_lags: HashMap<String, u64>,
-    /// Whether a topic without an entry in `fetch_lags` is known not to be fetched.
-    pub has_all_fetches: bool,
     /// The partitions in which a consumer fetches the same offset repeatedly.
     pub refetches: HashMap<TopicPartition, Refetch>,
-    /// Partitions whose first unread record has recently been behind an open transaction.
-    pub held: HashSet<TopicPartition>,
 }
 
-impl BrokerFacts {
-    /// Estimates the commit interval as the longest time for which records have recently waited for
-    /// a commit. The longest wait is capped at `SINGLE_WAIT_MAX_MS`, but the second longest is not.
-    /// Waits of 1 and 20 minutes thus give 5 minutes, and waits of 18 and 20 minutes give 18.
-    pub(super) fn commit_interval_ms(&self) -> i64 {
-        let commits = self.commits.iter().flatten();
-        let mut waits_ms: Vec<i64> = commits.map(|commit| commit.waited_ms).collect();
-        waits_ms.sort_unstable();
+/// The time for which the records of a group may wait before that is a problem.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum AllowedDelay {
+    /// A delay of five minutes is a warning. It is an error only with evidence of a failure.
+    #[default]
+    Default,
+    /// A longer delay is an error, and a shorter one is no problem.
+    Ms(i64),
+    /// The group is never a problem.
+    Muted,
+}
 
-        let longest_ms = waits_ms.pop().unwrap_or(0);
-        let second_longest_ms = waits_ms.pop().unwrap_or(0);
-        longest_ms.min(SINGLE_WAIT_MAX_MS).max(second_longest_ms)
-    }
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
+pub struct Throttle {
+    /// The throttled client, such as `User:alice with client id billing`. Brokers do not record
+    /// which quota it has exceeded.
+    pub entity: String,
+}
 
-    /// Returns whether the coordinator observes the group, but does not know its commit interval
-    /// yet.
-    pub(super) fn is_learning(&self) -> bool {
-        self.commits
-            .as_ref()
-            .is_some_and(|commits| commits.len() < COMMITS_MIN)
-    }
+/// Rates of a group, in offsets per second.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
+pub struct Trend {
+    /// Period over which the rates are measured.
+    pub period_ms: i64,
+    pub written_per_second: f64,
+    pub read_per_second: f64,
+    /// Positive if the lag grows.
+    pub lag_change_per_second: f64,
+}
 
-    /// Returns whether the consumers have recently fetched from the topic of a partition.
-    pub(super) fn is_fetched(&self, partition: &PartitionView) -> bool {
-        self.fetch_lags.contains_key(&partition.topic)
-    }
-
-    /// Returns whether the group is observed, and has not committed frequently until now: it has
-    /// too few commits, or a gap between its latest commits or since the last one exceeds
-    /// `FREQUENT_MS`.
-    pub(super) fn commits_rarely(&self, now_ms: i64) -> bool {
-        let Some(commits) = &self.commits else {
-            return false;
-        };
-        if self.is_learning() {
-            return true;
+impl AllowedDelay {
+    /// Converts the value of the config.
+    pub fn from_config(value: Option<i64>) -> Self {
+        match value {
+            None => Self::Default,
+            Some(allowed_delay::MUTED) => Self::Muted,
+            Some(delay_ms) => Self::Ms(delay_ms),
         }
-
-        let mut later_ms = now_ms;
-        for commit in commits.iter().rev().take(COMMITS_MIN) {
-            let time_ms = commit.sums.time_ms;
-            if later_ms.saturating_sub(time_ms) > FREQUENT_MS {
-                return true;
-            }
-            later_ms = time_ms;
-        }
-        false
     }
 
-    /// Returns the rates between the first and the last of the known commits, or `None` if they
-    /// span too little time to be meaningful.
-    pub(super) fn trend_of_commits(&self) -> Option<Trend> {
-        let commits = self.commits.as_ref()?;
-        let last = commits.last()?.sums;
-
-        // Sums from before a change of the partitions or a reset of the offsets are not comparable.
-        let first = commits
-            .iter()
-            .rev()
-            .map(|commit| commit.sums)
-            .take_while(|sums| {
-                sums.partitions == last.partitions
-                    && sums.committed <= last.committed
-                    && sums.end <= last.end
-            })
-            .last()?;
-        let period_ms = last.time_ms.saturating_sub(first.time_ms);
-        if period_ms < CURRENT_MS {
-            return None;
+    /// Returns the value of the config, or `None` if it is not set.
+    pub fn to_config(self) -> Option<String> {
+        match self {
+            Self::Default => None,
+            Self::Ms(delay_ms) => Some(delay_ms.to_string()),
+            Self::Muted => Some(allowed_delay::MUTED.to_string()),
         }
+    }
 
-        let rate =
-            |now: i64, then: i64| now.saturating_sub(then) as f64 * 1000.0 / period_ms as f64;
-        let written_per_second = rate(last.end, first.end);
-        let read_per_second = rate(last.committed, first.committed);
+    /// Stores the allowed delay of a group, which need not exist. Requires AlterConfigs on the
+    /// cluster.
+    pub async fn store(self, client: &Client, group: &str) -> Result<(), ClientError> {
+        let all_brokers = ConfigResource::new(ResourceKind::Broker, "");
+        let changes = [(allowed_delay::key(group), self.to_config())];
+        let validate_only = false;
+        client
+            .alter_configs(&all_brokers, &changes, validate_only)
+            .await
+    }
+}
 
-        // The coordinator samples some time after a commit, so the lag in a sample includes the
-        // writes since that commit. A change of the lag by less than the writes of `CURRENT_MS` can
-        // be due to this timing alone, and counts as no change.
-        let noise = written_per_second * CURRENT_MS as f64 / period_ms as f64;
-        let change = written_per_second - read_per_second;
-        Some(Trend {
-            period_ms,
-            written_per_second,
-            read_per_second,
-            lag_change_per_second: if change.abs() > noise { change } else { 0.0 },
+/// The backlogs of a group, by partition.
+pub(super) struct Backlogs<'a> {
+    progress: Option<&'a GroupProgress>,
+    by_partition: HashMap<(&'a str, i32), &'a Backlog>,
+    now_ms: i64,
+}
+
+impl<'a> Backlogs<'a> {
+    pub fn new(progress: Option<&'a GroupProgress>, now_ms: i64) -> Self {
+        let backlogs = progress.into_iter().flat_map(|progress| &progress.backlogs);
+        let by_partition = backlogs
+            .map(|backlog| ((backlog.topic.as_str(), backlog.partition), backlog))
+            .collect();
+        Self {
+            progress,
+            by_partition,
+            now_ms,
+        }
+    }
+
+    /// Returns the delay of a partition with lag. Without the age of its first unread record, the
+    /// result is a lower bound.
+    pub fn delay_ms(&self, partition: &PartitionView) -> i64 {
+        match partition.time_lag_ms {
+            Some(age_ms) => age_ms.min(self.delay_max_ms(partition)),
+            None => self.delay_min_ms(partition),
+        }
+    }
+
+    /// Returns the time since the group has last caught up, or `i64::MAX` if that is unknown.
+    pub fn delay_max_ms(&self, partition: &PartitionView) -> i64 {
+        let caught_up_ms = self.caught_up_ms(partition);
+        caught_up_ms.map_or(i64::MAX, |time_ms| {
+            self.now_ms.saturating_sub(time_ms).max(0)
         })
     }
+
+    /// Returns for how long a partition has had lag without a new committed offset.
+    pub fn stalled_ms(&self, partition: &PartitionView) -> Option<i64> {
+        let backlog = self.with_same_offset(partition)?;
+        Some(self.now_ms.saturating_sub(backlog.since_ms).max(0))
+    }
+
+    fn caught_up_ms(&self, partition: &PartitionView) -> Option<i64> {
+        let progress = self.progress?;
+        let Some(backlog) = self.find(partition) else {
+            return (!progress.is_truncated).then_some(progress.sampled_ms);
+        };
+
+        let next_offset = partition.first_unread.or(partition.offset)?;
+        if next_offset >= backlog.target {
+            Some(backlog.target_ms)
+        } else if next_offset > backlog.offset {
+            backlog.caught_up_ms.max(backlog.marker_ms)
+        } else {
+            backlog.caught_up_ms
+        }
+    }
+
+    /// Returns for how long the samples have shown offsets that are still unread. A single offset
+    /// does not count, because it may be a transaction marker.
+    fn delay_min_ms(&self, partition: &PartitionView) -> i64 {
+        let (Some(progress), Some(backlog)) = (self.progress, self.find(partition)) else {
+            return 0;
+        };
+
+        let since_ms = if self.with_same_offset(partition).is_some() {
+            let stalled_since_ms = backlog.marker_ms.unwrap_or(backlog.since_ms);
+            let may_be_marker = backlog.target <= backlog.offset.saturating_add(1);
+            if may_be_marker {
+                stalled_since_ms
+            } else {
+                stalled_since_ms.min(backlog.target_ms)
+            }
+        } else if partition.offset < Some(backlog.target.saturating_sub(1)) {
+            backlog.target_ms
+        } else {
+            return 0;
+        };
+        progress.sampled_ms.saturating_sub(since_ms).max(0)
+    }
+
+    fn find(&self, partition: &PartitionView) -> Option<&'a Backlog> {
+        let key = (partition.topic.as_str(), partition.partition);
+        self.by_partition.get(&key).copied()
+    }
+
+    fn with_same_offset(&self, partition: &PartitionView) -> Option<&'a Backlog> {
+        let backlog = self.find(partition)?;
+        (partition.has_lag() && partition.offset == Some(backlog.offset)).then_some(backlog)
+    }
+}
+
+/// Returns the rates of about the last minute, or `None` if the samples span too little time.
+pub(super) fn trend(progress: &GroupProgress) -> Option<Trend> {
+    let last = progress.sums.back()?;
+
+    // Sums from before a change of the partitions or a reset of the offsets are not comparable.
+    let comparable = progress.sums.iter().rev().take_while(|sums| {
+        sums.partitions == last.partitions
+            && sums.committed <= last.committed
+            && sums.end <= last.end
+    });
+    let first = comparable.last()?;
+    let period_ms = last.time_ms.saturating_sub(first.time_ms);
+    if period_ms < TREND_MIN_MS {
+        return None;
+    }
+
+    let rate = |now: i64, then: i64| now.saturating_sub(then) as f64 * 1000.0 / period_ms as f64;
+    let written_per_second = rate(last.end, first.end);
+    let read_per_second = rate(last.committed, first.committed);
+    Some(Trend {
+        period_ms,
+        written_per_second,
+        read_per_second,
+        lag_change_per_second: written_per_second - read_per_second,
+    })
 }

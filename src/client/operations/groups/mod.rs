@@ -1,25 +1,24 @@
 //! Lists and descriptions of groups of all types, with their lag and a verdict.
 //!
-//! The *verdict* says whether a group keeps up with its topics, and if not, why. It compares the
-//! current offsets with *samples*, which are the offsets at earlier times.
+//! The *verdict* says whether a group keeps up with its topics, and if not, why. Besides the
+//! offsets, it uses the *facts* that only Ottla's brokers report as [`Observations`].
 //!
 //! ```text
-//! describe (one group) | overview (all groups) -> add_time_lag -> diagnose, with earlier samples
+//! describe (one group) | overview (all groups) -> add_time_lag -> diagnose, with facts
 //!          offsets and members                    reads records    sends no requests
 //! ```
 //!
-//! The earlier samples come from the caller, or from Ottla's brokers as [`Observations`].
+//! A [`Survey`] takes these steps for all groups.
 
 mod all;
 mod explanation;
 mod facts;
+mod first_records;
 mod leaders;
 mod observations;
-mod samples;
+mod survey;
 mod time_lag;
 mod verdict;
-#[cfg(test)]
-mod verdict_tests;
 mod view;
 #[cfg(test)]
 mod workload_tests;
@@ -35,11 +34,12 @@ use serde::Serialize;
 use crate::OperationError;
 pub use all::{FailedBroker, FailedGroup, Overview, Scope, list_responding, overview, overview_of};
 pub use explanation::duration_text;
-pub use facts::BrokerFacts;
+pub use facts::{AllowedDelay, Facts, Throttle, Trend};
+pub use first_records::FirstRecords;
 pub use observations::Observations;
-pub use samples::{Offsets, Sample, Trend};
-pub use time_lag::add_time_lag;
-pub use verdict::{Diagnosis, Rebalances, StallCause, Throttle, Verdict, diagnose};
+pub use survey::{Diagnosed, Survey, refine};
+pub use time_lag::RecordReader;
+pub use verdict::{Diagnosis, Verdict, diagnose};
 pub use view::{
     Expiry, GroupView, MemberView, OpenTransaction, PartitionView, describe, describe_visible,
 };

@@ -18,7 +18,9 @@ use ottla_client::{ApiError, Client, Isolation, OffsetSpec, PartitionResults, to
 use tokio::time::Instant;
 
 use super::leaders::{of_broker, offset_in, offsets_on, until};
-use super::{Expiry, GroupView, OpenTransaction, PartitionView};
+use super::{
+    Expiry, Filter, FirstRecords, GroupView, OpenTransaction, PartitionView, RESPONSE_TIMEOUT,
+};
 
 /// Maximum number of positions at which one call reads records.
 const POSITIONS_MAX: usize = 1000;
@@ -56,50 +58,65 @@ struct LogBounds {
 type Reads = BTreeMap<Position, Result<Unread, ApiError>>;
 type TopicConfigs = BTreeMap<String, Result<Vec<ConfigEntry>, ApiError>>;
 
-/// Reads the first unread record of each partition with lag, and completes the views with its age,
-/// its expiry and the open transaction that it belongs to. The lag of a partition becomes 0 if only
-/// transaction markers and aborted or deleted records are left.
-///
-/// Reads only topics that `may_read` accepts, and only the 1,000 positions with the largest lag.
-/// Takes at most `limit`, and `limit` again for transactional ids. A figure that stays unknown has
-/// its reason in the [`PartitionView`].
-///
-/// The expiry needs the settings of the topic, which are requested only if `may_describe_configs`
-/// accepts it.
-pub async fn add_time_lag(
-    client: &Client,
-    groups: &mut [GroupView],
-    limit: Duration,
-    may_read: impl Fn(&str) -> bool,
-    may_describe_configs: impl Fn(&str) -> bool,
-) {
-    let positions = select_positions(groups, &may_read);
-    let mut topics = topic_names(positions.iter().map(|position| &position.partition));
-    topics.retain(|topic| may_describe_configs(topic));
+/// Reads first unread records on behalf of a user.
+#[derive(Clone, Copy)]
+pub struct RecordReader<'a> {
+    /// Time limit for the records, and again for the transactional ids.
+    pub limit: Duration,
+    /// The permissions of the user, for a client that has more. The filters get the name of a topic
+    /// or a transactional id.
+    pub may_read: Filter<'a>,
+    pub may_describe_configs: Filter<'a>,
+    pub may_describe_transaction: Filter<'a>,
+    pub cache: Option<&'a FirstRecords>,
+}
 
-    let deadline = Instant::now() + limit;
-    let (mut reads, configs) = tokio::join!(
-        read_all(client, &positions, deadline),
-        read_configs(client, &topics, deadline),
-    );
-    add_transactional_ids(client, &mut reads, Instant::now() + limit).await;
+impl RecordReader<'_> {
+    /// Requests everything, and leaves the authorization to the brokers.
+    pub const UNRESTRICTED: Self = Self {
+        limit: RESPONSE_TIMEOUT,
+        may_read: &|_| true,
+        may_describe_configs: &|_| true,
+        may_describe_transaction: &|_| true,
+        cache: None,
+    };
 
-    for group in groups {
-        for partition in &mut group.partitions {
-            if !partition.has_lag() {
-                continue;
-            }
+    /// Reads the first unread record of each partition with lag, and completes the views with its
+    /// age, its expiry and the open transaction that it belongs to. The lag of a partition becomes
+    /// 0 if only transaction markers and aborted or deleted records are left.
+    ///
+    /// Reads only the 1,000 positions with the largest lag. A figure that stays unknown has its
+    /// reason in the [`PartitionView`].
+    pub async fn add_time_lag(&self, client: &Client, groups: &mut [GroupView]) {
+        let positions = select_positions(groups, &self.may_read);
+        let mut topics = topic_names(positions.iter().map(|position| &position.partition));
+        topics.retain(|topic| (self.may_describe_configs)(topic));
 
-            let result = if may_read(&partition.topic) {
-                find_read(&reads, partition)
-                    .and_then(|unread| apply(unread, partition, group.time_ms))
-            } else {
-                Err(READ_DENIED.to_owned())
-            };
-            partition.time_lag_error = result.err();
-            add_retention(partition, &configs);
+        let deadline = Instant::now() + self.limit;
+        let (mut reads, configs) = tokio::join!(
+            read_all(client, &positions, self.cache, deadline),
+            read_configs(client, &topics, deadline),
+        );
+
+        add_transactional_ids(client, &mut reads, Instant::now() + self.limit).await;
+        for (_, transaction) in open_transactions(&mut reads) {
+            let id = &mut transaction.transactional_id;
+            id.take_if(|id| !(self.may_describe_transaction)(id));
         }
-        group.update_totals();
+
+        for group in groups {
+            for partition in group.partitions.iter_mut().filter(|view| view.has_lag()) {
+                let result = if (self.may_read)(&partition.topic) {
+                    find_read(&reads, partition)
+                        .and_then(|unread| apply(unread, partition, group.time_ms))
+                } else {
+                    Err(READ_DENIED.to_owned())
+                };
+                partition.time_lag_error = result.err();
+                add_retention(partition, &configs);
+            }
+            group.update_totals();
+        }
     }
 }
 
@@ -169,7 +186,12 @@ fn select_positions(groups: &[GroupView], may_read: &impl Fn(&str) -> bool) -> V
 }
 
 /// Reads the positions on all leaders concurrently.
-async fn read_all(client: &Client, positions: &[Position], deadline: Instant) -> Reads {
+async fn read_all(
+    client: &Client,
+    positions: &[Position],
+    cache: Option<&FirstRecords>,
+    deadline: Instant,
+) -> Reads {
     let mut by_leader: BTreeMap<i32, Vec<Position>> = BTreeMap::new();
     for position in positions {
         let of_leader = by_leader.entry(position.leader).or_default();
@@ -178,7 +200,7 @@ async fn read_all(client: &Client, positions: &[Position], deadline: Instant) ->
 
     let mut requests = Vec::new();
     for (leader, positions) in by_leader {
-        requests.push(read_on_leader(client, leader, positions, deadline));
+        requests.push(read_on_leader(client, leader, positions, cache, deadline));
     }
 
     let reads = join_all(requests).await;
@@ -189,6 +211,7 @@ async fn read_on_leader(
     client: &Client,
     leader: i32,
     positions: Vec<Position>,
+    cache: Option<&FirstRecords>,
     deadline: Instant,
 ) -> Reads {
     let bounds = match read_bounds(client, leader, &positions, deadline).await {
@@ -203,7 +226,7 @@ async fn read_on_leader(
     for chunk in positions.chunks(IN_FLIGHT_MAX) {
         let mut requests = Vec::new();
         for position in chunk {
-            requests.push(read_one(client, position, &bounds, deadline));
+            requests.push(read_one(client, position, &bounds, cache, deadline));
         }
         let results = join_all(requests).await;
         reads.extend(chunk.iter().cloned().zip(results));
@@ -242,6 +265,7 @@ async fn read_one(
     client: &Client,
     position: &Position,
     bounds: &LogBounds,
+    cache: Option<&FirstRecords>,
     deadline: Instant,
 ) -> Result<Unread, ApiError> {
     // `until` polls a request before it checks the deadline, so it would still send it.
@@ -265,8 +289,18 @@ async fn read_one(
         until(deadline, request)
     };
 
+    let first_committed = match cache.and_then(|cache| cache.get(partition, start)) {
+        Some(record) => Ok(record),
+        None => {
+            let result = read(start..last_stable, Isolation::ReadCommitted).await;
+            if let (Some(cache), Ok(record)) = (cache, &result) {
+                cache.insert(partition, start, *record);
+            }
+            result
+        }
+    };
+
     // The search continues after the last stable offset if no committed record is left before it.
-    let first_committed = read(start..last_stable, Isolation::ReadCommitted).await;
     let has_reached_transaction = first_committed == Ok(FirstRecord::Absent) && last_stable < end;
     let first = if has_reached_transaction {
         read(start.max(last_stable)..end, Isolation::ReadUncommitted).await

@@ -56,7 +56,7 @@ pub struct MemberView {
     pub partitions: usize,
 }
 
-/// Position of a group in a partition. [`add_time_lag`](super::add_time_lag) sets the fields from
+/// Position of a group in a partition. [`RecordReader`](super::RecordReader) sets the fields from
 /// `time_lag_ms` on for the partitions with lag.
 #[derive(Clone, Debug, Default, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
@@ -94,8 +94,8 @@ pub struct PartitionView {
     pub is_compacted: bool,
     /// Set if the group has read everything before this transaction, and nothing of it.
     pub open_transaction: Option<OpenTransaction>,
-    /// Time with unread records and without commit progress, as far as the coordinator has observed
-    /// it. Set by [`Observations::diagnose`](super::Observations::diagnose).
+    /// Time with lag and without a new committed offset, as far as the coordinator has observed
+    /// it. Set by [`diagnose`](super::diagnose).
     pub stalled_ms: Option<i64>,
 }
 

@@ -5,13 +5,20 @@
 //! `replica_states` check damaged replicas and log directories, and `causes` groups the problems by
 //! node.
 //!
+//! [`Health::add_other_problems`] completes the list with the problems that do not delay a restart:
+//! those of `applications`, and of `resources` that will run out. The console and the metric
+//! `ottla_problems` use the same functions (decision 54).
+//!
 //! Some inputs are specific to Ottla. A *directive* is a cluster-wide broker config that announces
 //! the decommission of a broker, or the *maintenance* of a node, during which it may stop at any
 //! time. A *scrub* is a broker's verification of its logs, which finds damaged records.
 
+mod applications;
 mod causes;
+mod majority;
 mod repairs;
 mod replica_states;
+mod resources;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -21,12 +28,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_base::TopicPartition;
-use ottla_client::{count, join};
+use ottla_client::time::now_ms;
+use ottla_client::{Client, count, join};
 use serde::{Serialize, Serializer};
 
+pub use self::applications::{group_problems, refusal_problems, unchecked_groups};
 use self::causes::Cause;
 pub use self::repairs::RepairSummary;
+use self::resources::Resources;
+pub use self::resources::{certificate_problems, disk_problems};
 pub use self::state::State;
+use crate::groups::{RecordReader, Scope, Survey};
 
 /// Timeout for the responses of the active controller and of each broker.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,7 +69,12 @@ pub struct Health {
 #[derive(Debug)]
 pub struct Problem {
     pub kind: ProblemKind,
+    pub severity: Severity,
+    /// A summary without a full stop, unless the message starts with one.
+    pub title: Option<String>,
     pub message: String,
+    /// The group, the client, or the partition of a hanging transaction.
+    pub subject: Option<String>,
     /// The nodes that cause the problem. For partitions, these are the brokers of the missing
     /// replicas.
     pub nodes: Vec<i32>,
@@ -66,10 +83,22 @@ pub struct Problem {
     pub effects: Vec<Problem>,
 }
 
+/// The more severe value sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// Records do not flow, or are about to stop.
+    Error,
+    Warning,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum ProblemKind {
+    /// Too few controllers are reachable to elect an active one.
+    NoMajority,
     NoController,
     /// A voter is down, lags or has a new disk.
     Controller,
@@ -98,23 +127,68 @@ pub enum ProblemKind {
     RemoteStorage,
     /// Work of tiered storage waits for the object store or for an open transaction.
     RemoteWait,
+    LowDisk,
+    /// The certificate of a listener has expired, or will soon.
+    Certificate,
+    /// A group does not keep up with its topics.
+    Group,
+    /// A hanging transaction blocks groups.
+    HangingTransaction,
+    RefusedClient,
+}
+
+impl Severity {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Error => "error",
+            Self::Warning => "warning",
+        }
+    }
+}
+
+impl ProblemKind {
+    /// Returns the severity of a problem of this kind, unless the problem has its own.
+    fn severity(self) -> Severity {
+        match self {
+            Self::Controller
+            | Self::UnderReplicated
+            | Self::Maintenance
+            | Self::Restarting
+            | Self::Decommissioning
+            | Self::ReplicaLimit
+            | Self::ScrubOverdue
+            | Self::RemoteWait => Severity::Warning,
+            _ => Severity::Error,
+        }
+    }
 }
 
 impl Problem {
     fn new(kind: ProblemKind, node: Option<i32>, message: impl Into<String>) -> Self {
         Self {
             kind,
+            severity: kind.severity(),
+            title: None,
             message: message.into(),
+            subject: None,
             nodes: Vec::from_iter(node),
             partitions: Vec::new(),
             effects: Vec::new(),
         }
     }
 
-    /// Returns the message, followed by an indented line for each effect.
+    /// Returns the title with the message, and a line for each effect.
+    pub fn lines(&self) -> impl Iterator<Item = String> {
+        let line = |problem: &Self| match &problem.title {
+            Some(title) => format!("{title}. {}", problem.message),
+            None => problem.message.clone(),
+        };
+        [self].into_iter().chain(&self.effects).map(line)
+    }
+
+    /// Returns the lines as one text, in which those of the effects are indented.
     pub fn text(&self) -> String {
-        let with_effects = [self].into_iter().chain(&self.effects);
-        join(with_effects.map(|problem| &problem.message), "\n    ")
+        join(self.lines(), "\n    ")
     }
 }
 
@@ -170,6 +244,39 @@ impl Health {
             unchecked: state.unchecked(),
         }
     }
+
+    /// Checks the groups, the refused clients, the disks and the certificates. Errors are added to
+    /// the problems, and the others to the warnings.
+    pub async fn add_other_problems(&mut self, client: &Client, state: &State) {
+        let survey = Survey::read(client, Scope::ALL, &RecordReader::UNRESTRICTED);
+        let (survey, resources) = tokio::join!(survey, Resources::read(client, &state.brokers));
+
+        let certificates = resources.certificates.iter();
+        let certificates = certificates.map(|(broker, certificate)| (*broker, certificate));
+        let mut others = disk_problems(&resources.disks);
+        others.extend(certificate_problems(certificates, now_ms()));
+
+        match survey {
+            Ok(survey) => {
+                let refusals = survey.observations.refusals.iter();
+                others.extend(group_problems(&survey.groups));
+                others.extend(refusal_problems(
+                    refusals.map(|merged| &merged.refusal),
+                    now_ms(),
+                ));
+                self.unchecked.extend(applications::unchecked(&survey));
+            }
+            Err(error) => self.unchecked.push(format!("groups and clients ({error})")),
+        }
+
+        for problem in others {
+            match problem.severity {
+                Severity::Error => self.problems.push(problem),
+                Severity::Warning => self.warnings.push(problem),
+            }
+        }
+        self.healthy = self.problems.is_empty();
+    }
 }
 
 /// Returns all problems, including those that an announced restart explains.
@@ -192,7 +299,27 @@ fn find_problems(state: &State) -> Vec<Problem> {
             causes::attach(&mut problems, problem, cause);
         }
     }
-    problems
+
+    match majority::problem(state) {
+        Some(outage) => with_outage(outage, problems),
+        None => problems,
+    }
+}
+
+/// Puts the loss of the majority first. It replaces the problems of the controllers, and has the
+/// brokers that are down as its effects.
+fn with_outage(mut outage: Problem, problems: Vec<Problem>) -> Vec<Problem> {
+    let mut others = Vec::new();
+    for problem in problems {
+        match problem.kind {
+            ProblemKind::NoController | ProblemKind::Controller => {}
+            ProblemKind::Unresponsive => outage.effects.push(problem),
+            _ => others.push(problem),
+        }
+    }
+
+    others.insert(0, outage);
+    others
 }
 
 /// Returns the nodes that partitions or the quorum depend on. A node can have both reasons.
@@ -209,6 +336,8 @@ fn find_required_nodes(state: &State) -> Vec<RequiredNode> {
         }
     }
 
+    // Without a controller, a broker that is down stays in its ISRs.
+    reasons.retain(|id, _| !(state.has_no_controller && state.unresponsive.contains(id)));
     reasons
         .into_iter()
         .map(|(id, reason)| RequiredNode { id, reason })

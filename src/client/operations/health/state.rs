@@ -54,6 +54,8 @@ pub struct State {
     /// Addresses of controllers that this client cannot connect to. Only checked if there is no
     /// active controller.
     pub unreachable_controllers: Vec<String>,
+    /// Number of controllers whose address was checked.
+    pub controller_count: usize,
     /// Whether the user may not describe the quorum.
     pub is_quorum_denied: bool,
     /// Voters that have not fetched from the active controller during this check.
@@ -145,7 +147,8 @@ impl State {
         if state.has_no_controller
             && let Some(id) = state.responsive_broker()
         {
-            state.unreachable_controllers = controller_addresses::unreachable(client, id).await;
+            (state.controller_count, state.unreachable_controllers) =
+                controller_addresses::unreachable(client, id).await;
         }
         Ok(state)
     }

@@ -15,7 +15,9 @@ use ottla_client::{
     Producer, ProducerSettings, Subscription,
 };
 use ottla_client_operations::OperationError;
-use ottla_client_operations::groups::{self, BrokerFacts, Expiry, GroupView, MemberView, Verdict};
+use ottla_client_operations::groups::{
+    self, Expiry, Facts, GroupView, MemberView, RecordReader, Verdict,
+};
 use ottla_client_operations::measurement::Measurement;
 use ottla_client_operations::seek::{SeekPlan, Target};
 use ottla_config::ClientConfig;
@@ -32,13 +34,7 @@ fn futures_are_send() {
     fn send(_: impl Send) {}
     let _ = |client: &Client, views: &mut [GroupView]| {
         send(groups::overview(client, LIMIT));
-        send(groups::add_time_lag(
-            client,
-            views,
-            LIMIT,
-            |_| true,
-            |_| true,
-        ));
+        send(RecordReader::UNRESTRICTED.add_time_lag(client, views));
     };
 }
 
@@ -141,14 +137,9 @@ async fn commit(client: &Client, group: &str, offset: i64) {
 async fn view_at(client: &Client, offset: i64) -> GroupView {
     commit(client, "g", offset).await;
     let mut view = groups::describe(client, "g").await.unwrap();
-    groups::add_time_lag(
-        client,
-        slice::from_mut(&mut view),
-        LIMIT,
-        |_| true,
-        |_| true,
-    )
-    .await;
+    RecordReader::UNRESTRICTED
+        .add_time_lag(client, slice::from_mut(&mut view))
+        .await;
     view
 }
 
@@ -204,7 +195,7 @@ async fn markers_and_aborted_records_are_no_lag_but_an_open_transaction_blocks()
     assert_eq!(lag_and_hours(&view), (Some(6), Some(2)));
 
     view.members.push(MemberView::default());
-    let verdict = groups::diagnose(&view, &[], &BrokerFacts::default()).verdict;
+    let verdict = groups::diagnose(&mut view.clone(), &Facts::default()).verdict;
     let Verdict::Waiting { transaction, .. } = verdict else {
         panic!("{verdict:?}");
     };
@@ -243,10 +234,37 @@ async fn an_unknown_time_lag_has_a_reason() {
             cluster.inject(fault).unwrap();
         }
         let mut views = [described.clone()];
-        groups::add_time_lag(&client, &mut views, limit, |_| may_read, |_| true).await;
+        let reader = RecordReader {
+            limit,
+            may_read: &|_| may_read,
+            ..RecordReader::UNRESTRICTED
+        };
+        reader.add_time_lag(&client, &mut views).await;
         assert_eq!(lag_and_hours(&views[0]), (Some(1), None));
         let error = views[0].partitions[0].time_lag_error.as_deref().unwrap();
         assert!(error.contains(reason), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_cached_first_record_needs_no_fetch() {
+    let (cluster, client) = start(1).await;
+    write(&client, None, &[5, 4]).await;
+    commit(&client, "g", 1).await;
+    let described = groups::describe(&client, "g").await.unwrap();
+
+    let cache = groups::FirstRecords::default();
+    let reader = RecordReader {
+        cache: Some(&cache),
+        ..RecordReader::UNRESTRICTED
+    };
+    for _ in 0..2 {
+        let mut views = [described.clone()];
+        reader.add_time_lag(&client, &mut views).await;
+        assert_eq!(lag_and_hours(&views[0]), (Some(1), Some(4)));
+
+        let denied = Fault::error("Fetch", ErrorCode::TopicAuthorizationFailed);
+        cluster.inject(denied).unwrap();
     }
 }
 
@@ -354,7 +372,7 @@ async fn a_broker_that_does_not_respond_is_named() {
 async fn a_measurement_names_the_coordinator_whose_groups_it_lacks() {
     let (cluster, client) = start(2).await;
     assert!(
-        Measurement::read(&client)
+        Measurement::read(&client, &Default::default())
             .await
             .unwrap()
             .missing_groups
@@ -364,7 +382,10 @@ async fn a_measurement_names_the_coordinator_whose_groups_it_lacks() {
     cluster
         .inject(Fault::drop_request("ListGroups").on_broker(2).always())
         .unwrap();
-    let missing = Measurement::read(&client).await.unwrap().missing_groups;
+    let missing = Measurement::read(&client, &Default::default())
+        .await
+        .unwrap()
+        .missing_groups;
     assert!(
         missing.len() == 1 && missing[0].starts_with("broker 2: "),
         "{missing:?}"

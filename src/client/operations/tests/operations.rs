@@ -24,7 +24,7 @@ fn futures_are_send() {
              reader: &mut RangeReader| {
         send(health::State::read(client));
         send(ClusterActivity::read(client, &Query::default(), |_| {}));
-        send(measurement::Measurement::read(client));
+        send(measurement::Measurement::read(client, &Default::default()));
         send(groups::describe(client, ""));
         send(SeekPlan::new(client, "", target));
         send(log_dirs::usage(client, &[], &[]));

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Change, Op};
+use crate::allowed_delay;
 use crate::check;
 use crate::def::{Kind, UpdateMode};
 use crate::defs::{self, Scope};
@@ -37,7 +38,11 @@ const INVALID_CHANGE: &str = "Invalid dynamic configuration";
 /// Checks that the operation is allowed for the key.
 pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
     match change.op {
-        Op::Set => check_vendor(&change.key, change.value.as_deref().unwrap_or_default()),
+        Op::Set => {
+            let value = change.value.as_deref().unwrap_or_default();
+            allowed_delay::validate(&change.key, value)?;
+            check_vendor(&change.key, value)
+        }
         Op::Delete => Ok(()),
         Op::Append => check_is_list(&change.key, "append"),
         Op::Subtract => check_is_list(&change.key, "subtract"),

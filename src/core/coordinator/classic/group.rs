@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use ottla_activity::Departure;
 use ottla_base::ErrorCode;
 
 use super::member::Member;
@@ -66,6 +67,8 @@ pub(crate) struct ClassicGroup {
     /// Topics that the members subscribe to. `None` if they are unknown: the protocol type is not
     /// `consumer`, no generation has started yet, or a subscription cannot be parsed.
     pub subscribed_topics: Option<BTreeSet<String>>,
+    /// The latest removal of the last member. Kept in memory only.
+    pub departure: Option<Departure>,
 
     pub(super) state: State,
     pub(super) previous_state: Option<State>,
@@ -99,6 +102,7 @@ impl ClassicGroup {
             is_unassigned: false,
             pending_sync: BTreeSet::new(),
             subscribed_topics: None,
+            departure: None,
             state: State::Empty,
             previous_state: None,
             state_since_ms: Some(now_ms),

@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_activity::{Departure, DepartureCause};
 use ottla_base::ErrorCode;
 
 use super::group::{MemberProperties, State};
@@ -24,7 +25,8 @@ impl GroupTransition<'_> {
         if !self.has_capacity_for(&request.member_id) || !self.has_memory_for(&request) {
             // If the sender is already a member, it loses its membership. The empty member id in
             // the response reflects that.
-            self.remove_member(&request.member_id);
+            let departure = Departure::new(DepartureCause::Left, self.now.wall_ms);
+            self.remove_member(&request.member_id, departure);
             return self.respond_joined(token, Joined::error("", ErrorCode::GroupMaxSizeReached));
         }
 

@@ -3,6 +3,7 @@
 //! A *pending member* is an id that was returned with MEMBER_ID_REQUIRED and not used to join yet.
 //! It can leave like a member.
 
+use ottla_activity::{Departure, shortened};
 use ottla_base::ErrorCode;
 use tracing::info;
 
@@ -13,6 +14,12 @@ use crate::command::{LeavingMember, LeftMember};
 impl GroupTransition<'_> {
     /// Removes the members and returns a result for each. The remaining members rebalance once.
     pub fn leave(&mut self, members: Vec<LeavingMember>) -> Vec<LeftMember> {
+        let client_reason = members.first().and_then(|member| member.reason.as_deref());
+        let reason = match client_reason.filter(|reason| !reason.is_empty()) {
+            Some(client_reason) => format!("members left: {}", shortened(client_reason)),
+            None => "members left".to_owned(),
+        };
+
         let results: Vec<LeftMember> = members
             .into_iter()
             .map(|member| self.leave_one(member))
@@ -22,7 +29,7 @@ impl GroupTransition<'_> {
         if any_left {
             match self.group.state() {
                 State::Stable | State::CompletingRebalance => {
-                    self.rebalance_or_complete_join("members left")
+                    self.rebalance_or_complete_join(&reason)
                 }
                 // The rebalance may have been waiting only for the members that left.
                 State::PreparingRebalance => self.maybe_complete_join(),
@@ -43,7 +50,7 @@ impl GroupTransition<'_> {
                     reason,
                     "member left group"
                 );
-                self.remove_member(&id);
+                self.remove_member(&id, Departure::of_request(reason, self.now.wall_ms));
                 ErrorCode::None
             }
             Err(error) => error,

@@ -15,7 +15,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_activity::{Rebalance, Rebalances};
+use ottla_activity::{Departure, DepartureCause, Rebalance, Rebalances};
 use ottla_base::ErrorCode;
 use tracing::info;
 
@@ -204,7 +204,7 @@ impl GroupTransition<'_> {
             member = id,
             "member session expired"
         );
-        self.remove_member(id);
+        self.remove_timed_out(id, DepartureCause::SessionTimeout);
 
         match self.group.state() {
             State::Stable | State::CompletingRebalance => {
@@ -216,14 +216,21 @@ impl GroupTransition<'_> {
     }
 
     /// Removes a member. Its pending requests fail with UNKNOWN_MEMBER_ID, so a client that is
-    /// still alive joins again.
-    pub fn remove_member(&mut self, id: &str) {
+    /// still alive joins again. The group keeps `departure` if this was its last member.
+    pub fn remove_member(&mut self, id: &str, departure: Departure) {
         let session = TimerKey::Session(self.group.id.clone(), id.into());
         self.timers.cancel(&session);
 
         if let Some(member) = self.group.remove(id) {
             self.fail_requests(&member, "", ErrorCode::UnknownMemberId);
+            if self.group.members().len() == 0 {
+                self.group.departure = Some(departure);
+            }
         }
+    }
+
+    fn remove_timed_out(&mut self, id: &str, cause: DepartureCause) {
+        self.remove_member(id, Departure::new(cause, self.now.wall_ms));
     }
 
     /// Fails the pending requests of a member that was removed or replaced. The JoinGroup response
@@ -400,7 +407,7 @@ impl GroupTransition<'_> {
             .collect();
 
         for id in absent {
-            self.remove_member(&id);
+            self.remove_timed_out(&id, DepartureCause::RebalanceTimeout);
         }
     }
 
@@ -493,7 +500,7 @@ impl GroupTransition<'_> {
         }
 
         for id in std::mem::take(&mut self.group.pending_sync) {
-            self.remove_member(&id);
+            self.remove_timed_out(&id, DepartureCause::RebalanceTimeout);
         }
         self.prepare_rebalance("members did not send SyncGroup in time");
     }

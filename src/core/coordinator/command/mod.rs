@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_activity::Rebalance;
+use ottla_activity::{Membership, Rebalance};
 use ottla_base::{ErrorCode, Uuid};
 use ottla_pattern::RE2_PROGRAM_BYTES_MAX;
 
@@ -49,6 +49,8 @@ pub enum Command {
     CountOffsets,
     /// Returns the rebalances since the last such command, for monitoring.
     TakeRebalances,
+    /// Returns the facts about the members of the group with this id, for monitoring.
+    DescribeMembership(String),
     DeleteGroups(Vec<String>),
 
     CommitOffsets(CommitOffsets),
@@ -116,6 +118,7 @@ pub enum Response {
     Listed(Vec<ListedGroup>),
     OffsetCount(usize),
     Rebalances(Vec<Rebalance>),
+    Membership(Option<Membership>),
     DeletedGroups(Vec<(String, ErrorCode)>),
 
     /// Response to offset commits and deletions: one error per partition.

@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use ottla_activity::Departure;
+
 use super::member::{Member, member_key};
 use crate::command::ListedGroup;
 use crate::records::{GroupKey, MemberKey, Record, TargetAssignmentMetadataValue};
@@ -110,6 +112,8 @@ pub struct ModernGroup<T: GroupType> {
     /// Time when the last member left, from which the retention of offsets counts. Kept in memory
     /// only, so it is 0 if this happened on another coordinator.
     pub empty_since_ms: i64,
+    /// The latest removal of the last member. Kept in memory only.
+    pub departure: Option<Departure>,
     pub details: T::GroupDetails,
 
     /// Private, because `static_members` and parts of `details` are derived from the members.
@@ -129,6 +133,7 @@ impl<T: GroupType> ModernGroup<T> {
             assignment_epoch: T::FIRST_ASSIGNMENT_EPOCH,
             assigned_at_ms: 0,
             empty_since_ms: 0,
+            departure: None,
             targets: HashMap::new(),
             details: T::GroupDetails::default(),
             members: BTreeMap::new(),

@@ -10,6 +10,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use ottla_activity::Departure;
 use ottla_base::ErrorCode;
 
 use super::{GroupType, Member, ModernGroup};
@@ -35,6 +36,15 @@ impl<T: GroupType> Default for ModernGroups<T> {
 impl<T: GroupType> ModernGroups<T> {
     pub fn contains(&self, group: &str) -> bool {
         self.groups.contains_key(group)
+    }
+
+    /// Stores the departure of a removed member, if that has left the group empty.
+    pub fn record_departure(&mut self, group: &str, departure: &Departure) {
+        if let Some(group) = self.groups.get_mut(group)
+            && group.is_empty()
+        {
+            group.departure = Some(departure.clone());
+        }
     }
 
     /// Returns the records that delete a group, or `None` if it does not exist. Groups with members

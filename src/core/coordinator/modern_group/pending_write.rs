@@ -16,7 +16,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ottla_activity::Rebalance;
+use ottla_activity::{Departure, DepartureCause, Rebalance};
 use ottla_base::ErrorCode;
 
 use super::timers::Wait;
@@ -131,7 +131,12 @@ impl GroupShard {
         if let Some((member, waited_for)) = &write.timed_out {
             tracing::info!(group = %id, %member, ?waited_for, "member timed out and was removed");
         }
-        if let Some(reason) = rebalance_reason(&write.records) {
+        let cause = match write.timed_out {
+            Some((_, Wait::Session)) => DepartureCause::SessionTimeout,
+            Some(_) => DepartureCause::RebalanceTimeout,
+            None => DepartureCause::Left,
+        };
+        if let Some(reason) = rebalance_reason(&write.records, cause) {
             self.rebalances.record(Rebalance {
                 group: id.to_string(),
                 time_ms: now.wall_ms,
@@ -144,6 +149,12 @@ impl GroupShard {
             self.replay_group_record(record, now);
         }
         self.record_empty_since(id, now);
+        if !removed.is_empty() {
+            let departure = Departure::new(cause, now.wall_ms);
+            self.consumer.record_departure(id, &departure);
+            self.streams.record_departure(id, &departure);
+            self.share.record_departure(id, &departure);
+        }
         self.cancel_timers_of(&removed);
 
         let outcome = match write.downgraded {
@@ -262,8 +273,9 @@ fn removed_member(record: &Record) -> Option<MemberKey> {
     }
 }
 
-/// Returns the reason if the records contain a new group epoch, which starts a rebalance.
-fn rebalance_reason(records: &[Record]) -> Option<&'static str> {
+/// Returns the reason if the records contain a new group epoch, which starts a rebalance. `cause`
+/// applies if they remove a member.
+fn rebalance_reason(records: &[Record], cause: DepartureCause) -> Option<&'static str> {
     let is_epoch = |record: &Record| {
         matches!(
             record,
@@ -287,7 +299,11 @@ fn rebalance_reason(records: &[Record]) -> Option<&'static str> {
     } else if records.iter().any(is_member_update) {
         Some("a member joined or changed its subscription")
     } else if records.iter().any(is_member_removal) {
-        Some("a member left or timed out")
+        Some(match cause {
+            DepartureCause::SessionTimeout => "the session of a member expired",
+            DepartureCause::RebalanceTimeout => "a member did not complete a rebalance in time",
+            DepartureCause::Left | DepartureCause::PollTimeout => "a member left",
+        })
     } else {
         Some("the subscribed topics or the settings of the group changed")
     }

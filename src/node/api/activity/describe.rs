@@ -10,17 +10,20 @@
 //! the report for its user.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use ottla_activity::{
     Application, BalancerActivity, Certificate, PartitionTraffic, Query, Report, ResourceKind,
     Series, SeriesName, Subject,
 };
 use ottla_base::ErrorCode;
+use ottla_config::allowed_delay;
 use ottla_metadata::Image;
+use ottla_metadata::image::ConfigResource;
 use ottla_replica::TrafficRates;
 use ottla_wire::activity::{decode_query, encode_response};
 
-use super::{collect_counters, collect_rebalances};
+use super::{collect_counters, collect_rebalances, forget_moved_groups};
 use crate::authorizer::{Operation, Resource};
 use crate::cpu_permits::Pool;
 use crate::hidden_topics::mask_names;
@@ -87,6 +90,14 @@ pub fn retain_visible(ctx: &Ctx, report: &mut Report) {
     };
     for rebalance in &mut report.rebalances {
         rebalance.reason = mask_names(&rebalance.reason, "(hidden)", is_hidden);
+    }
+
+    let departures = report
+        .progress
+        .iter_mut()
+        .flat_map(|progress| &mut progress.departures);
+    for reason in departures.filter_map(|departure| departure.reason.as_mut()) {
+        *reason = mask_names(reason, "(hidden)", is_hidden);
     }
 
     if let Some(balancer) = &mut report.balancer {
@@ -158,8 +169,9 @@ fn add_progress(node: &Node, query: &Query, report: &mut Report) {
         application.oldest_versions.clear();
     }
 
-    node.activity.progress.lock().expire(report.now_ms);
+    forget_moved_groups(node);
     report.progress = node.activity.progress.lock().latest(query.group.as_deref());
+    report.allowed_delays_ms = allowed_delays_ms(&node.image.load_full());
 
     report.dead_letters = node
         .dead_letters
@@ -167,6 +179,18 @@ fn add_progress(node: &Node, query: &Query, report: &mut Report) {
         .into_iter()
         .map(|(group, counts)| (group, counts.written_records))
         .collect();
+}
+
+/// Returns the allowed delays by group id. Omits invalid values, which a controller of Apache Kafka
+/// accepts.
+pub fn allowed_delays_ms(image: &Image) -> BTreeMap<String, i64> {
+    let cluster = ConfigResource::cluster_default();
+    let configs = image.configs.with_prefix(&cluster, allowed_delay::PREFIX);
+    let delays_ms = configs.filter_map(|(name, value)| {
+        let group = name.strip_prefix(allowed_delay::PREFIX)?;
+        Some((group.to_owned(), allowed_delay::parse(value)?))
+    });
+    delays_ms.collect()
 }
 
 /// Returns the partitions that this node leads and that have traffic, the busiest first.

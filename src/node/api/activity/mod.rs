@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 pub(crate) use self::describe::handle;
-pub use self::describe::retain_visible;
+pub use self::describe::{allowed_delays_ms, retain_visible};
 pub use self::sampler::sample_regularly;
 use crate::Node;
 
@@ -103,6 +103,13 @@ fn collect_counters(node: &Node) {
     let now_ms = node.clock.now_ms();
     let topic_name = |id| image.topics.by_id(id).map(|topic| topic.name.clone());
     node.activity.clients.lock().collect(&topic_name, now_ms);
+}
+
+/// Removes the progress of the groups that another broker coordinates now.
+fn forget_moved_groups(node: &Node) {
+    let led = node.groups.led_partitions();
+    let is_coordinated = |group: &str| led.contains(&node.groups.partition_for(group));
+    node.activity.progress.lock().retain(is_coordinated);
 }
 
 /// Moves the latest rebalances from the coordinator shards into the table of the node.

@@ -2,7 +2,7 @@
 //! series of the last day for the node, its disks, topics and groups.
 //!
 //! Its work follows the traffic. Every 10 seconds, it samples the topics that clients have written
-//! or read, and the groups whose members have sent requests. Every 2 minutes, it also samples the
+//! or read, and the groups that have members or commits. Every 2 minutes, it also samples the
 //! other groups, but only if clients have written to this node since the last time. On an idle
 //! node, it reads only the free disk space.
 //!
@@ -13,13 +13,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ottla_activity::{Metric, Position, Range, SAMPLE_INTERVAL_MS, Sample, Subject, Traffic};
+use futures::future::join_all;
+use ottla_activity::{
+    Membership, Metric, Position, Range, SAMPLE_INTERVAL_MS, Sample, Subject, Traffic,
+};
 use ottla_base::TopicPartition;
 use ottla_coordinator::command::ListGroups;
+use ottla_coordinator::request::DescribeMembership;
 use ottla_tasks::{BlockingTask, run_blocking, spawn_blocking};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
-use super::{collect_counters, collect_rebalances};
+use super::{collect_counters, collect_rebalances, forget_moved_groups};
 use crate::Node;
 use crate::groups::coordinated::all_offsets;
 use crate::groups::group_lag::{self, GroupOffset};
@@ -38,6 +42,12 @@ struct DueParts {
     disks: bool,
     /// Whether the sample is complete.
     inactive_groups: bool,
+}
+
+/// The state of one group in a sample.
+struct SampledGroup {
+    membership: Membership,
+    offsets: Vec<GroupOffset>,
 }
 
 #[derive(Default)]
@@ -85,8 +95,15 @@ impl Sampler {
         if !traffic.topics.is_empty() {
             run_blocking(|| record(node, Subject::Topic, topics(&traffic)));
         }
-        if due.inactive_groups || !traffic.groups.is_empty() {
-            sample_groups(node, &traffic.groups, due.inactive_groups).await;
+
+        // A member that has crashed sends no requests, but its departure must be sampled.
+        let mut active = traffic.groups;
+        forget_moved_groups(node);
+        for group in node.activity.progress.lock().groups_with_members() {
+            active.entry(group.to_owned()).or_default();
+        }
+        if due.inactive_groups || !active.is_empty() {
+            sample_groups(node, &active, due.inactive_groups).await;
         }
     }
 
@@ -130,11 +147,11 @@ impl Sampler {
 async fn sample_groups(node: &Node, active: &HashMap<String, u64>, is_complete: bool) {
     collect_rebalances(node).await;
 
-    let offsets = group_offsets(node, active, is_complete);
-    let offsets = timeout(GROUPS_WAIT_MAX, offsets).await.unwrap_or_default();
+    let sampled = read_groups(node, active, is_complete);
+    let sampled = timeout(GROUPS_WAIT_MAX, sampled).await.unwrap_or_default();
 
-    record_progress(node, active, &offsets).await;
-    record(node, Subject::Group, groups(node, active, offsets));
+    record_progress(node, active, &sampled).await;
+    record(node, Subject::Group, groups(node, active, sampled));
 }
 
 fn record(node: &Node, subject: Subject, samples: Vec<Sample>) {
@@ -248,46 +265,81 @@ async fn group_ids(node: &Node, active: &HashMap<String, u64>, is_complete: bool
     ids
 }
 
-/// Returns the committed offsets and the end offsets of the active groups, or of all groups if
-/// `is_complete` is set. Omits share groups, whose offsets are stored elsewhere, and the groups of
-/// other coordinators.
-async fn group_offsets(
+/// Returns the members and the offsets of the active groups, or of all groups if `is_complete` is
+/// set. Omits the groups of other coordinators.
+async fn read_groups(
     node: &Node,
     active: &HashMap<String, u64>,
     is_complete: bool,
-) -> BTreeMap<String, Vec<GroupOffset>> {
+) -> BTreeMap<String, SampledGroup> {
     let ids = group_ids(node, active, is_complete).await;
 
     let mut groups = BTreeMap::new();
+    let mut share_queries = Vec::new();
     let mut offset_count = 0;
     for id in ids {
-        let Ok(topics) = node.groups.submit(&id, all_offsets(&id)).await else {
+        let membership = node
+            .groups
+            .submit(&id, DescribeMembership(id.clone()))
+            .await;
+        let topics = node.groups.submit(&id, all_offsets(&id)).await;
+        let (Ok(membership), Ok(topics)) = (membership, topics) else {
+            continue;
+        };
+        let Some(membership) = membership else {
+            node.activity.progress.lock().retain(|group| group != id);
             continue;
         };
 
         let offsets = group_lag::committed(topics);
+        let shared = group_lag::share_partitions(node, &id)
+            .await
+            .unwrap_or_default();
+
         // A group that does not fit is skipped as a whole, because its sums need all of its
         // partitions.
-        if !offsets.is_empty() && offset_count + offsets.len() <= OFFSETS_MAX {
-            offset_count += offsets.len();
-            groups.insert(id, offsets);
+        let count = offsets.len() + shared.values().map(BTreeSet::len).sum::<usize>();
+        if offset_count + count > OFFSETS_MAX {
+            continue;
         }
+        offset_count += count;
+
+        if !shared.is_empty() {
+            let id = id.clone();
+            share_queries
+                .push(async move { (group_lag::share_offsets(node, &id, shared).await, id) });
+        }
+        groups.insert(
+            id,
+            SampledGroup {
+                membership,
+                offsets,
+            },
+        );
     }
 
-    let offsets: Vec<&mut GroupOffset> = groups.values_mut().flatten().collect();
+    // The offsets of share groups are stored on other brokers, so their queries run concurrently.
+    for (offsets, id) in join_all(share_queries).await {
+        groups.entry(id).and_modify(|group| group.offsets = offsets);
+    }
+
+    let offsets = groups
+        .values_mut()
+        .flat_map(|group| &mut group.offsets)
+        .collect();
     group_lag::add_log_ends(node, offsets).await;
     groups
 }
 
-/// Records the positions of the active groups in the table that detects stalled consumers.
+/// Records the progress of the groups that are active, or have been before.
 async fn record_progress(
     node: &Node,
     active: &HashMap<String, u64>,
-    offsets: &BTreeMap<String, Vec<GroupOffset>>,
+    groups: &BTreeMap<String, SampledGroup>,
 ) {
     // The last stable offset shows whether an open transaction holds the group back. Only a
     // partition without progress since the previous sample needs it.
-    let stalled = stalled_partitions(node, offsets);
+    let stalled = stalled_partitions(node, groups);
     let stable = node
         .end_offsets
         .stable(&node.image.load_full(), stalled)
@@ -295,33 +347,33 @@ async fn record_progress(
 
     let now_ms = node.clock.now_ms();
     let mut progress = node.activity.progress.lock();
-    progress.expire(now_ms);
+    for (id, group) in groups {
+        if !active.contains_key(id) && !progress.contains(id) {
+            continue;
+        }
 
-    for (id, offsets) in offsets.iter().filter(|(id, _)| active.contains_key(*id)) {
-        let positions = offsets.iter().filter_map(|offset| {
-            Some(Position {
-                topic: &offset.topic,
-                partition: offset.partition,
-                offset: offset.offset,
-                end: offset.log_end?,
-                stable: stable.get(&offset.topic_partition()).copied(),
-            })
+        let positions = group.offsets.iter().map(|offset| Position {
+            topic: &offset.topic,
+            partition: offset.partition,
+            offset: offset.offset,
+            end: offset.log_end,
+            stable: stable.get(&offset.topic_partition()).copied(),
         });
-        progress.record(id, &Vec::from_iter(positions), now_ms);
+        progress.record(id, &group.membership, &Vec::from_iter(positions), now_ms);
     }
 }
 
 /// Returns the lagging partitions whose committed offset is the same as in the previous sample.
 fn stalled_partitions(
     node: &Node,
-    offsets: &BTreeMap<String, Vec<GroupOffset>>,
+    groups: &BTreeMap<String, SampledGroup>,
 ) -> BTreeSet<TopicPartition> {
     let progress = node.activity.progress.lock();
 
     let mut stalled = BTreeSet::new();
-    for (id, group_offsets) in offsets {
+    for (id, group) in groups {
         let previously_lagging = progress.lagging(id);
-        for current in group_offsets {
+        for current in &group.offsets {
             let position = (&*current.topic, current.partition, current.offset);
             if previously_lagging.contains(&position) {
                 stalled.insert(current.topic_partition());
@@ -335,12 +387,16 @@ fn stalled_partitions(
 fn groups(
     node: &Node,
     active: &HashMap<String, u64>,
-    offsets: BTreeMap<String, Vec<GroupOffset>>,
+    sampled: BTreeMap<String, SampledGroup>,
 ) -> Vec<Sample> {
     let mut rebalances = std::mem::take(&mut *node.activity.unsampled_rebalances.lock());
 
     let mut samples = Vec::new();
-    for (id, offsets) in offsets {
+    for (id, SampledGroup { offsets, .. }) in sampled {
+        if offsets.is_empty() {
+            continue;
+        }
+
         let committed: f64 = offsets.iter().map(|offset| offset.offset as f64).sum();
         // A sum that lacks a partition would look like a drop, so it is omitted.
         let ends: Option<f64> = offsets

@@ -537,6 +537,10 @@ families! {
     GROUPS_LEFT_OUT Gauge []
         "ottla_consumergroups_left_out"
         "Groups omitted from the output after 100,000 committed offsets.";
+    PROBLEMS Gauge ["kind" "subject" "severity"]
+        "ottla_problems"
+        "1 for each problem of an application that `ottla health` reports. The kinds are group, \
+         hanging_transaction, refused_client, and unchecked if the check has failed.";
 
     // Share groups
     ACKNOWLEDGEMENTS Meter ["ackType"]

@@ -22,6 +22,7 @@ mod groups;
 mod page;
 mod partitions;
 mod principals;
+mod problems;
 mod process;
 mod promql;
 mod queries;
@@ -53,6 +54,7 @@ use self::disks::Space;
 pub use self::endpoint::Endpoint;
 use self::exporter::Names;
 use self::page::Page;
+pub use self::problems::{ProblemLabels, Problems};
 pub use self::queries::{Catalog, QueryReport};
 use self::rates::Rates;
 pub use self::request_handler_idle::Idle;
@@ -158,6 +160,7 @@ impl Scraper {
             if let Some(groups) = groups {
                 groups::write(&mut page, node, groups);
             }
+            sources.problems.write(&mut page);
             share_groups::write(&mut page, node);
             remote::write(&mut page, node);
         }

@@ -43,6 +43,14 @@ fn may_alter_cluster(user: &mut User) -> bool {
     is_authorized(user.kafka.call(0, &request).error_code)
 }
 
+pub(super) fn may_alter_broker_configs(user: &mut User) -> bool {
+    let resource = AlterConfigsResource::default().with_resource_type(BROKER);
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![resource])
+        .with_validate_only(true);
+    is_authorized(user.kafka.call(1, &request).responses[0].error_code)
+}
+
 fn reads(user: &mut User) {
     let cluster = user.may_describe_cluster();
     let topic = user.may_describe_topic();
@@ -90,11 +98,7 @@ fn settings(user: &mut User) {
     user.compare_get("cluster/settings?broker=3", describe);
     user.compare_get("cluster/loggers?broker=3", describe);
 
-    let resource = AlterConfigsResource::default().with_resource_type(BROKER);
-    let request = IncrementalAlterConfigsRequest::default()
-        .with_resources(vec![resource])
-        .with_validate_only(true);
-    let alter = is_authorized(user.kafka.call(1, &request).responses[0].error_code);
+    let alter = may_alter_broker_configs(user);
     let change = json!({"broker": 3, "settings": {"log.cleaner.backoff.ms": "20000"}});
     user.compare_change("edit-broker-settings", &change, alter);
     let change = json!({"broker": 3, "logger": "root", "level": "LOUD"});

@@ -4,6 +4,7 @@
 use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest, GroupId};
 use serde_json::json;
 
+use super::cluster::may_alter_broker_configs;
 use super::{User, is_authorized, text};
 use crate::cluster::{create_with, wait_until_led, write};
 use crate::console::groups::commit;
@@ -64,8 +65,22 @@ pub(super) fn compare(user: &mut User) {
 
     let of_hidden = user.page.get(&format!("groups?topic={HIDDEN}")).json();
     assert_eq!(of_hidden["total"], 0);
-    let bodies = format!("{list} {}", user.page.get(&route).body);
+    let problems = user.page.get("application-problems").json();
+    let bodies = format!("{list} {problems} {}", user.page.get(&route).body);
     assert!(!bodies.contains(HIDDEN), "{bodies}");
+
+    // The groups of all users have the same unread record.
+    let mut subjects = (problems["problems"].as_array().unwrap().iter())
+        .filter_map(|problem| problem["subject"].as_str());
+    assert!(
+        subjects.all(|subject| !subject.ends_with("-readers") || subject == group),
+        "{problems}"
+    );
+    user.compare("application-problems", problems["total"] != 0, describe);
+
+    let allow_delay = describe && may_alter_broker_configs(user);
+    let change = json!({"group": group, "delay_ms": "60000"});
+    user.compare_change("allow-delay", &change, allow_delay);
 
     compare_changes(user, &group, &name, describe, describe_topic, read_topic);
 }

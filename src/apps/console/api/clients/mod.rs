@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use self::refusals::RefusalRow;
+pub use self::refusals::is_allowed_now;
 pub use self::telemetry::remove_expired_subscriptions;
 use super::paging::{Page, Paging, SortKey};
 use crate::error::{Code, Error};

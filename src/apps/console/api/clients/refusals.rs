@@ -81,7 +81,7 @@ pub(super) fn denied_applications(
 
 /// Repeats the authorization of a refused request with the current ACLs. Returns `None` if no ACL
 /// has caused the refusal, or if its principal or operation is unknown.
-fn is_allowed_now(call: &Call, Refusal { client, cause, .. }: &Refusal) -> Option<bool> {
+pub fn is_allowed_now(call: &Call, Refusal { client, cause, .. }: &Refusal) -> Option<bool> {
     let Cause::Acl {
         operation,
         resource,

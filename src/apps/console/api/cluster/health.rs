@@ -12,7 +12,7 @@ use ottla_api::configs::{dynamic_configs, effective};
 use ottla_base::TopicPartition;
 use ottla_client::Reassignment;
 use ottla_client_operations::balancer::directives;
-use ottla_client_operations::health::{Health, Problem, ProblemKind, RequiredNode, State};
+use ottla_client_operations::health::{Health, RequiredNode, State};
 use ottla_config::balancer::Directive;
 use ottla_config::{Settings, keys};
 use ottla_metadata::Image;
@@ -21,11 +21,9 @@ use serde::Serialize;
 
 use super::topics_with;
 use crate::api::balance::balancer_configs;
+use crate::api::problems::ProblemRow;
 use crate::error::Error;
 use crate::router::{Access, Call, NoInput, Route};
-
-/// Maximum number of topics that a problem names.
-const TOPICS_MAX: usize = 5;
 
 pub fn routes() -> Vec<Route> {
     let access = Access::filtered_by(Describe, Resource::Cluster)
@@ -41,24 +39,13 @@ struct Checked {
     /// Number of active brokers.
     brokers: usize,
     fenced_brokers: usize,
+    /// The active brokers that do not respond.
+    unresponsive_brokers: Vec<i32>,
     topics: usize,
     partitions: usize,
     problems: Vec<ProblemRow>,
     required_nodes: Vec<RequiredNode>,
     unchecked: Vec<String>,
-}
-
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-struct ProblemRow {
-    kind: ProblemKind,
-    message: String,
-    nodes: Vec<i32>,
-    partitions: usize,
-    topics: Vec<String>,
-    more_topics: usize,
-    /// The problems that this one causes.
-    effects: Vec<ProblemRow>,
 }
 
 async fn check(call: Call, _: NoInput) -> Result<Checked, Error> {
@@ -125,6 +112,7 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
     Checked {
         brokers: health.brokers,
         fenced_brokers: state.fenced.len(),
+        unresponsive_brokers: state.unresponsive.clone(),
         topics: user_topics.count(),
         partitions: health.partitions,
         problems: problems.map(ProblemRow::from).collect(),
@@ -183,25 +171,4 @@ fn reassignments(image: &Image) -> BTreeMap<TopicPartition, Reassignment> {
         }
     }
     reassignments
-}
-
-impl From<Problem> for ProblemRow {
-    fn from(problem: Problem) -> Self {
-        let mut topics: Vec<&str> = problem.partitions.iter().map(|name| &*name.topic).collect();
-        topics.dedup();
-
-        Self {
-            kind: problem.kind,
-            partitions: problem.partitions.len(),
-            more_topics: topics.len().saturating_sub(TOPICS_MAX),
-            topics: topics
-                .into_iter()
-                .take(TOPICS_MAX)
-                .map(str::to_owned)
-                .collect(),
-            message: problem.message,
-            nodes: problem.nodes,
-            effects: problem.effects.into_iter().map(Self::from).collect(),
-        }
-    }
 }

@@ -12,12 +12,14 @@ use ottla_activity::Certificate;
 use ottla_api::authorizer::Operation::Describe;
 use ottla_api::authorizer::Resource;
 use ottla_client::{Client, repairs};
+use ottla_client_operations::health::{certificate_problems, disk_problems};
 use ottla_client_operations::log_dirs::{self, Directory, TopicUsage};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::{on_cluster, require_registered};
+use crate::api::problems::ProblemRow;
 use crate::error::Error;
 use crate::router::{Access, Call, Omission, Route};
 
@@ -41,6 +43,8 @@ struct Selection {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 struct Reports {
     reports: Vec<Report>,
+    /// The disks that are low on space, and the certificates that expire soon.
+    problems: Vec<ProblemRow>,
     omissions: Vec<Omission>,
 }
 
@@ -110,8 +114,19 @@ async fn list(call: Call, selection: Selection) -> Result<Reports, Error> {
     let (reports, omissions): (Vec<Report>, Vec<Option<Omission>>) =
         join_all(requests).await.into_iter().unzip();
 
+    let disks = reports
+        .iter()
+        .flat_map(|report| report.disks.iter().flatten());
+    let certificates = reports.iter().flat_map(|report| {
+        let certificates = report.certificates.iter().flatten();
+        certificates.map(|certificate| (report.broker, certificate))
+    });
+    let mut problems = disk_problems(disks);
+    problems.extend(certificate_problems(certificates, call.ctx.now_ms()));
+
     Ok(Reports {
         reports,
+        problems: problems.into_iter().map(ProblemRow::from).collect(),
         omissions: omissions.into_iter().flatten().collect(),
     })
 }

@@ -1,6 +1,6 @@
 //! One group: its partitions, members and rebalances.
 //!
-//! A *verdict* classifies the progress of a group, such as stuck or catching up; a *diagnosis* is a
+//! A *verdict* classifies the progress of a group, such as stuck or late; a *diagnosis* is a
 //! verdict with its figures. The *observations* are the brokers' recent samples of the groups. The
 //! *lag in time* is the age of the first unread record. A topic is *hidden* if the user may not
 //! describe it. An *omission* tells the user which part of a response is missing and why, so that
@@ -93,8 +93,8 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
     omissions.extend(offset_omissions(&call, &view));
 
     let dead_letters = (view.r#type == "share").then(|| dead_letters(&call, &activity, id));
-    let observations = Observations::from(activity);
-    let diagnosis = survey::diagnose(&observations, &mut view);
+    let observations = survey::observations(&call, activity);
+    let diagnosis = observations.diagnose(&mut view);
     let operations = [(Read, "read"), (Delete, "delete")]
         .into_iter()
         .filter(|(operation, _)| call.allows(*operation, Resource::Group, id))
@@ -122,7 +122,11 @@ async fn describe_with_tasks(
     id: &str,
 ) -> Result<(GroupView, Option<Vec<Tasks>>), Error> {
     let mut view = describe(call, client, id).await?;
-    survey::add_time_lag(call, client, slice::from_mut(&mut view)).await;
+    let permissions = survey::Permissions::of(call);
+    let reader = permissions.reader();
+    reader
+        .add_time_lag(client, slice::from_mut(&mut view))
+        .await;
 
     let tasks = match view.r#type.as_str() {
         "streams" => Some(streams_tasks(call, client, id).await?),

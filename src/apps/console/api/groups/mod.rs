@@ -3,19 +3,22 @@
 //! Coordinators on other brokers respond to the principal of this node, so these routes filter
 //! groups, topics and transactional ids themselves.
 //!
-//! A *verdict* classifies the progress of a group, such as stuck or catching up; a *diagnosis* is a
+//! A *verdict* classifies the progress of a group, such as stuck or late; a *diagnosis* is a
 //! verdict with its figures. The *observations* are the brokers' recent samples of the groups. The
 //! *lag in time* is the age of the first unread record.
 
+mod allowed_delay;
 mod changes;
 mod details;
 mod survey;
 
 use ottla_base::ErrorCode;
-use ottla_client_operations::groups::{Diagnosis, FailedGroup, Filter, GroupView, Observations};
+use ottla_client_operations::groups::{
+    Diagnosed, Diagnosis, FailedGroup, Filter, GroupView, Observations, refine,
+};
 use serde::{Deserialize, Serialize};
 
-pub use self::survey::{Diagnosed, Survey, listing_omissions, visible_groups};
+pub use self::survey::{Survey, listing_omissions, visible_groups};
 use super::paging::{Page, Paging, SortKey};
 use crate::error::{Error, sentence};
 use crate::router::{Call, Route};
@@ -33,6 +36,7 @@ pub fn routes() -> Vec<Route> {
         details::route(),
     ];
     routes.extend(changes::routes());
+    routes.extend(Route::change::<allowed_delay::AllowDelay>());
     routes
 }
 
@@ -157,7 +161,8 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
             Row::Failed(_) => None,
         })
         .collect();
-    survey::refine_diagnoses(&call, &client, &survey.observations, shown).await;
+    let permissions = survey::Permissions::of(&call);
+    refine(&client, &survey.observations, &permissions.reader(), shown).await;
 
     let items = page.items.into_iter().map(|row| match row {
         Row::Diagnosed(mut group) => {
@@ -224,7 +229,7 @@ impl ListQuery {
         let Diagnosed { view, diagnosis } = group;
         match self.paging.column() {
             Column::Name => Some(SortKey::Text(view.group.to_lowercase())),
-            Column::Verdict => Some(SortKey::Count(survey::severity(&diagnosis.verdict))),
+            Column::Verdict => Some(SortKey::Count(diagnosis.rank())),
             Column::Members => Some(SortKey::Count(view.members.len())),
             Column::Lag => {
                 let mut view = view.clone();

@@ -1,24 +1,22 @@
 //! The groups that the user may describe, with their lag and their verdicts.
 //!
-//! Offsets and the brokers' observations take a fixed number of requests. The lag in time takes a
-//! Fetch request for each partition with lag, so it is read only for the groups that need it.
-//!
-//! A *verdict* classifies the progress of a group, such as stuck or catching up; a *diagnosis* is a
+//! A *verdict* classifies the progress of a group, such as stuck or late; a *diagnosis* is a
 //! verdict with its figures. The *observations* are the brokers' recent samples of the groups. The
 //! *lag in time* is the age of the first unread record. An *omission* tells the user which part of
 //! a response is missing and why, so that one failure does not fail the whole request.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
+use ottla_api::activity::allowed_delays_ms;
 use ottla_api::authorizer::Operation::{Describe, DescribeConfigs, Read};
 use ottla_api::authorizer::Resource;
 use ottla_base::ErrorCode;
 use ottla_base::ids::CONSUMER_OFFSETS_TOPIC;
 use ottla_client::{ApiError, Client};
+use ottla_client_operations::clients::ClusterActivity;
 use ottla_client_operations::groups::{
-    self, Diagnosis, FailedBroker, FailedGroup, Filter, GroupView, Observations, Overview,
-    PartitionView, RESPONSE_TIMEOUT, Scope, Verdict,
+    self, Diagnosed, FailedBroker, FailedGroup, Filter, Observations, Overview, RESPONSE_TIMEOUT,
+    RecordReader, Scope,
 };
 
 use crate::api::partition_figures::offline_coordinators;
@@ -27,14 +25,6 @@ use crate::router::{Access, Call, Omission};
 
 /// Time limit for reading the first unread records.
 const READ_WAIT_MAX: Duration = Duration::from_secs(1);
-/// [`refine_diagnoses`] takes no further groups once it has this many partitions to read.
-const READS_MAX: usize = 300;
-
-/// A group with its verdict. `view.topics()` returns its topics.
-pub struct Diagnosed {
-    pub view: GroupView,
-    pub diagnosis: Diagnosis,
-}
 
 /// The diagnosed groups of the cluster, as one user sees them.
 pub struct Survey {
@@ -68,122 +58,57 @@ impl Survey {
         let (overview, mut omissions) = overview?;
         omissions.extend(activity_omissions);
 
-        let observations = Observations::from(activity);
-        let mut groups = Vec::with_capacity(overview.groups.len());
-        for mut view in overview.groups {
-            let diagnosis = diagnose(&observations, &mut view);
-            groups.push(Diagnosed { view, diagnosis });
-        }
-
-        // The offsets alone can make a healthy group look stuck: its lag may consist only of
-        // transaction markers, or of an open transaction that it must not read yet. The first
-        // unread records reveal both cases.
-        let doubtful = doubtful_groups(&mut groups);
-        refine_diagnoses(call, client, &observations, doubtful).await;
+        let observations = observations(call, activity);
+        let permissions = Permissions::of(call);
+        let survey =
+            groups::Survey::new(client, overview, observations, &permissions.reader()).await;
 
         Ok(Self {
-            groups,
-            failed: overview.failed_groups,
-            observations,
+            groups: survey.groups,
+            failed: survey.overview.failed_groups,
+            observations: survey.observations,
             omissions,
         })
     }
 }
 
-/// Diagnoses a group. The console takes no samples of the offsets itself, so the diagnosis relies
-/// on the samples of the coordinator.
-pub(super) fn diagnose(observations: &Observations, view: &mut GroupView) -> Diagnosis {
-    let own_samples = [];
-    observations.diagnose(view, &own_samples)
+/// Converts the reports of the brokers. The allowed delays also apply for a user who gets none.
+pub(super) fn observations(call: &Call, activity: ClusterActivity) -> Observations {
+    let mut observations = Observations::from(activity);
+    observations.allowed_delays_ms = allowed_delays_ms(&call.ctx.image());
+    observations
 }
 
-/// Returns the groups whose verdict may change with their first unread records. Only a limited
-/// number of partitions is read, so the most urgent groups come first.
-fn doubtful_groups(groups: &mut [Diagnosed]) -> Vec<&mut Diagnosed> {
-    let mut doubtful: Vec<&mut Diagnosed> = groups
-        .iter_mut()
-        .filter(|group| {
-            !matches!(
-                group.diagnosis.verdict,
-                Verdict::Current | Verdict::NoMembers
-            )
-        })
-        .collect();
-    doubtful.sort_by_key(|Diagnosed { diagnosis, .. }| {
-        (severity(&diagnosis.verdict), Reverse(diagnosis.known_lag))
-    });
-    doubtful
+type Permission<'a> = Box<dyn Fn(&str) -> bool + Send + Sync + 'a>;
+
+/// The permissions of a user that reading the first unread records needs.
+pub(super) struct Permissions<'a> {
+    call: &'a Call,
+    read: Permission<'a>,
+    describe_configs: Permission<'a>,
+    describe_transaction: Permission<'a>,
 }
 
-/// Adds the lag in time to the candidates that still lack it, and repeats their diagnosis. Earlier
-/// candidates take precedence if there are more than [`READS_MAX`] partitions to read.
-pub(super) async fn refine_diagnoses(
-    call: &Call,
-    client: &Client,
-    observations: &Observations,
-    candidates: Vec<&mut Diagnosed>,
-) {
-    let mut groups = select_for_reading(candidates);
-
-    // `add_time_lag` needs the views in one slice, so they are moved out of their groups here, and
-    // moved back below.
-    let mut views: Vec<GroupView> = groups
-        .iter_mut()
-        .map(|group| std::mem::take(&mut group.view))
-        .collect();
-    add_time_lag(call, client, &mut views).await;
-    for (group, mut view) in groups.into_iter().zip(views) {
-        group.diagnosis = diagnose(observations, &mut view);
-        group.view = view;
-    }
-}
-
-/// Selects the groups that have partitions to read, in order, until they have [`READS_MAX`] of
-/// them. The last group can exceed that limit, so even the largest group can be selected.
-fn select_for_reading(candidates: Vec<&mut Diagnosed>) -> Vec<&mut Diagnosed> {
-    let mut selected = Vec::new();
-    let mut total_reads = 0;
-
-    for group in candidates {
-        let partitions = group.view.partitions.iter();
-        let reads = partitions
-            .filter(|partition| lacks_time_lag(partition))
-            .count();
-        if reads > 0 {
-            selected.push(group);
-            total_reads += reads;
-        }
-        if total_reads >= READS_MAX {
-            break;
+impl<'a> Permissions<'a> {
+    pub fn of(call: &'a Call) -> Self {
+        let may = |operation, resource| -> Permission<'a> {
+            Box::new(move |name| call.allows(operation, resource, name))
+        };
+        Self {
+            call,
+            read: may(Read, Resource::Topic),
+            describe_configs: may(DescribeConfigs, Resource::Topic),
+            describe_transaction: may(Describe, Resource::TransactionalId),
         }
     }
-    selected
-}
 
-/// Returns whether a partition has lag, and its first unread record has not been requested yet.
-fn lacks_time_lag(partition: &PartitionView) -> bool {
-    partition.has_lag() && partition.time_lag_ms.is_none() && partition.time_lag_error.is_none()
-}
-
-/// Adds the lag in time, as far as the user's permissions allow.
-pub(super) async fn add_time_lag(call: &Call, client: &Client, views: &mut [GroupView]) {
-    let may = |operation| move |topic: &str| call.allows(operation, Resource::Topic, topic);
-    groups::add_time_lag(
-        client,
-        views,
-        READ_WAIT_MAX,
-        may(Read),
-        may(DescribeConfigs),
-    )
-    .await;
-
-    // An open transaction is shown, but without a transactional id that the user may not describe.
-    let partitions = views.iter_mut().flat_map(|view| &mut view.partitions);
-    for transaction in partitions.filter_map(|partition| partition.open_transaction.as_mut()) {
-        if let Some(id) = &transaction.transactional_id
-            && !call.allows(Describe, Resource::TransactionalId, id)
-        {
-            transaction.transactional_id = None;
+    pub fn reader(&self) -> RecordReader<'_> {
+        RecordReader {
+            limit: READ_WAIT_MAX,
+            may_read: &self.read,
+            may_describe_configs: &self.describe_configs,
+            may_describe_transaction: &self.describe_transaction,
+            cache: Some(&self.call.state.first_records),
         }
     }
 }
@@ -195,27 +120,6 @@ pub(super) fn figures_access<I: 'static>() -> Access<I> {
         .and(Access::filtered_by(DescribeConfigs, Resource::Topic))
         .and(Access::filtered_by(Describe, Resource::TransactionalId))
         .and(Access::filtered_by(Describe, Resource::Cluster))
-}
-
-/// Returns 0 for the most urgent verdict.
-pub(super) fn severity(verdict: &Verdict) -> usize {
-    match verdict {
-        Verdict::Stuck { .. } | Verdict::Blocked { .. } => 0,
-        Verdict::FallingBehind
-        | Verdict::NotCommitting { .. }
-        | Verdict::Throttled { .. }
-        | Verdict::Rebalancing {
-            rebalances: Some(_),
-        }
-        | Verdict::Skewed { .. } => 1,
-        Verdict::Behind
-        | Verdict::CatchingUp
-        | Verdict::Waiting { .. }
-        | Verdict::Rebalancing { .. } => 2,
-        Verdict::Current | Verdict::Reading { .. } => 3,
-        Verdict::Unknown => 4,
-        Verdict::NoMembers => 5,
-    }
 }
 
 /// Returns the groups with their offsets but without verdicts. The route must declare Describe on
@@ -230,13 +134,9 @@ pub async fn visible_groups(
         group: &|id| is_wanted(id) && call.allows(Describe, Resource::Group, id),
         reads: topic_filter,
         may_describe: &|topic| call.allows(Describe, Resource::Topic, topic),
+        coordinator: None,
     };
-    let mut overview = groups::overview_of(client, scope, RESPONSE_TIMEOUT).await?;
-
-    // These groups were deleted between two requests.
-    overview
-        .failed_groups
-        .retain(|group| group.code != ErrorCode::GroupIdNotFound);
+    let overview = groups::overview_of(client, scope, RESPONSE_TIMEOUT).await?;
 
     let mut omissions = listing_omissions(call, &overview.failed_brokers);
     // A hidden topic is not a failure of the cluster.

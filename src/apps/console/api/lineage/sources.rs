@@ -15,7 +15,7 @@ use ottla_api::authorizer::Resource;
 use ottla_client::groups::streams::StreamsGroup;
 use ottla_client::{Client, GroupKind};
 use ottla_client_connect::ConnectorType;
-use ottla_client_operations::clients::{Application, BrokerActivity, Query};
+use ottla_client_operations::clients::{Application, BrokerActivity, MONITOR_CLIENT_ID, Query};
 use ottla_client_operations::groups::GroupView;
 use ottla_client_operations::lineage::{Connector, Direction, Lineage};
 use ottla_metadata::image::Topic;
@@ -142,10 +142,11 @@ fn observed_since_ms(brokers: &[&BrokerActivity], now_ms: i64) -> Option<i64> {
     Some(last_start_ms.max(now_ms - DAY_MS))
 }
 
-/// The client id of the console can end with the user, as in `ottla-console (User:alice)`.
+/// Returns whether an application is the console or a broker's check of groups. The client id of
+/// the console can end with the user, as in `ottla-console (User:alice)`.
 fn is_console(application: &Application) -> bool {
     let client_id = application.client_id.as_deref();
-    client_id.is_some_and(|id| id.split(" (").next() == Some(CLIENT_ID))
+    client_id.is_some_and(|id| matches!(id.split(" (").next(), Some(CLIENT_ID | MONITOR_CLIENT_ID)))
 }
 
 async fn read_groups(call: &Call, client: &Client) -> Result<Groups, Error> {

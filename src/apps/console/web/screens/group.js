@@ -11,6 +11,7 @@ import { Icon } from "../ui/icon.js";
 import { PageHeader, Stat, Stats } from "../ui/page.js";
 import { Count, Duration, Unknown } from "../ui/value.js";
 import {
+  AllowDelay,
   DeleteGroup,
   DeleteOffsets,
   ResetOffsets,
@@ -51,20 +52,18 @@ const CHARTS = [
 
 /** @type {Lookup<Api.Diagnosis["verdict"], string>} */
 const ADVICE = {
-  reading:
-    "The lag counts from the last commit, " +
-    "so it includes records that the consumers have already fetched.",
-  not_committing:
-    "Either the application commits this rarely, or it hangs while its client prefetches.",
+  failed: "The group counts as failed until it commits an offset. Check the application's log.",
+  records_deleted: "The consumers continue where auto.offset.reset says, or fail.",
   blocked: "Consumers with read_committed cannot continue until the transaction is aborted.",
   waiting: "Consumers with read_committed continue when the transaction commits or aborts.",
-  rebalancing: "Frequent rebalances mean that members restart, or exceed max.poll.interval.ms.",
-  skewed: "A frequent key or one slow member is the usual cause.",
 };
 
 const UNSAMPLED =
   "Apache Kafka coordinates this group and keeps no samples, " +
   "so it is unknown whether the group is stuck.";
+const WITHOUT_MEMBERS =
+  "If the consumers run only from time to time, set the allowed delay. " +
+  "If they are no longer needed, delete the group.";
 const STUCK_AT_RECORD =
   "A consumer that commits in batches restarts before the failing record. " +
   "Find its offset in the application's log.";
@@ -86,8 +85,7 @@ const denial = (
  * records again and again, or only one partition has stopped.
  */
 const suspectsRecord = (/** @type {Api.Diagnosis} */ diagnosis) =>
-  diagnosis.verdict === "stuck" &&
-  (diagnosis.cause === "refetching" || diagnosis.stuck_partitions === 1);
+  diagnosis.verdict === "stuck" && (diagnosis.is_refetched || diagnosis.stuck_partitions === 1);
 
 function scalingAdvice(/** @type {Details} */ { members, partitions }) {
   const assigned = partitions.filter(({ member }) => member !== null).length;
@@ -107,13 +105,12 @@ function adviceFor(/** @type {Details} */ details) {
   switch (diagnosis.verdict) {
     case "stuck":
       return suspectsRecord(diagnosis) ? STUCK_AT_RECORD : STUCK_IN_SEVERAL_PARTITIONS;
-    case "falling_behind":
+    case "late":
       return scalingAdvice(details);
     case "behind":
       return hasKafkaCoordinator(details) ? UNSAMPLED : undefined;
-    case "rebalancing":
-      // `rebalances` is null for a single rebalance, which needs no advice.
-      return diagnosis.rebalances ? ADVICE.rebalancing : undefined;
+    case "no_members":
+      return diagnosis.severity ? WITHOUT_MEMBERS : undefined;
     default:
       return ADVICE[diagnosis.verdict];
   }
@@ -157,7 +154,7 @@ function nextSteps(/** @type {Details} */ details) {
     }
     case "throttled":
       return buttonLink(href(["access", "quotas"]), "Show quotas", "access");
-    case "skewed":
+    case "late":
       return buttonLink(
         href(["topics", diagnosis.topic, "partitions"]),
         "Show the topic's partitions",
@@ -166,9 +163,9 @@ function nextSteps(/** @type {Details} */ details) {
   }
 }
 
-/** Names the member that a stuck or skewed partition is assigned to, with a leading space. */
+/** Names the member that a stuck or late partition is assigned to, with a leading space. */
 function assignmentSentence(/** @type {Details} */ { group: { diagnosis }, members }) {
-  if (diagnosis.verdict !== "stuck" && diagnosis.verdict !== "skewed") return undefined;
+  if (diagnosis.verdict !== "stuck" && diagnosis.verdict !== "late") return undefined;
 
   const member = members.find(({ id }) => id === diagnosis.member);
   return member && ` The partition is assigned to ${member.client_id} on ${member.host}.`;
@@ -240,22 +237,22 @@ function Retention(details) {
 
 /** Says which records the lag counts, or which part of it is known. */
 function lagDetail(/** @type {Details} */ { group, partitions }) {
-  const { verdict, known_lag: knownLag, unknown_partitions: unknown } = group.diagnosis;
+  const { known_lag: knownLag, unknown_partitions: unknown } = group.diagnosis;
   if (group.lag === null && knownLag !== null) {
     const known = integer(partitions.length - unknown);
     return `${compact(knownLag)} in ${known} of ${plural(partitions.length, "partition")}`;
   }
 
-  if (group.type === "share") return "Unread or in flight";
-  return verdict === "reading" ? "Uncommitted records" : "Unread records";
+  return group.type === "share" ? "Unread or in flight" : "Unread records";
 }
 
 function timeLagDetail(/** @type {Details} */ { group, partitions }) {
   const reason = partitions.find((partition) => partition.time_lag_error)?.time_lag_error;
   if (reason) return `Unknown: ${reason}`;
 
-  const state = group.diagnosis.verdict === "reading" ? "uncommitted" : "unread";
-  return `Age of the oldest ${state} record`;
+  const allowed = group.diagnosis.allowed_delay;
+  if (typeof allowed === "object") return `The allowed delay is ${duration(allowed.ms)}`;
+  return "Age of the oldest unread record";
 }
 
 function trendDetail(/** @type {Details} */ { group }) {
@@ -310,6 +307,9 @@ function Actions(details) {
     <${Action} id="reset" icon="reload" text="Reset offsets" denied=${denial(details, "Read")}>
       <${ResetOffsets} group=${group} />
     <//>
+    <${Action} id="allow-delay" icon="clock" text="Allowed delay">
+      <${AllowDelay} group=${group} />
+    <//>
     ${group.topics.length > 1 && deleteOffsets}
     <${Action} id="delete" icon="trash" text="Delete" denied=${denial(details, "Delete")}>
       <${DeleteGroup} group=${group} />
@@ -319,9 +319,8 @@ function Actions(details) {
 
 /** @param {{name: string, details: Details}} props */
 function Consumption({ name, details }) {
-  // Brokers do not sample share groups, and a user without the permission already sees a notice.
+  // A user without the permission already sees a notice.
   const hasHistory =
-    details.group.type !== "share" &&
     !details.omissions.some((omission) => omission.subject === "history") &&
     !hasKafkaCoordinator(details);
 

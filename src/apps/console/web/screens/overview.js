@@ -27,7 +27,7 @@ import {
 } from "./cluster/findings.js";
 import { Pending, useHealth, useReports } from "./cluster/summary.js";
 import { Connection } from "./overview/connection.js";
-import { connectorFindings, groupFindings, refusalFindings } from "./overview/findings.js";
+import { applicationFindings, connectorFindings } from "./overview/findings.js";
 
 /**
  * The fields in which a response says what it does not cover.
@@ -140,11 +140,15 @@ function BrokersTile({ health }) {
   const label = tileLink("cluster", "Brokers");
   if (!health.data) return pendingTile(label, health);
 
-  const { brokers, fenced_brokers: fenced, problems } = health.data;
-  const hasFailure = problems.some(({ kind }) => kind === "fenced");
-  const tone = hasFailure ? "bad" : undefined;
-  const count = fenced ? `${brokers} of ${brokers + fenced}` : brokers;
-  const detail = fenced ? `${fenced} fenced` : "None fenced";
+  const { brokers, fenced_brokers: fenced, unresponsive_brokers: silent, problems } = health.data;
+  const failures = ["fenced", "unresponsive", "no_majority"];
+  const tone = problems.some(({ kind }) => failures.includes(kind)) ? "bad" : undefined;
+
+  const missing = [];
+  if (fenced) missing.push(`${fenced} fenced`);
+  if (silent.length) missing.push(`${silent.length} without a response`);
+  const count = missing.length ? `${brokers - silent.length} of ${brokers + fenced}` : brokers;
+  const detail = missing.join(", ") || "None fenced";
   return html`<${Stat} label=${label} tone=${tone} detail=${detail}>${count}<//>`;
 }
 
@@ -172,7 +176,7 @@ function DiskTile({ reports }) {
 }
 
 /** The length of a list. If the response is incomplete, a "+" marks it as a lower bound. */
-function listLength(/** @type {Resource<Api.Output<"groups" | "connectors">>} */ resource) {
+function listLength(/** @type {Resource<Api.ApplicationProblems | Api.ConnectorList>} */ resource) {
   const { data } = resource;
   if (data && data.omissions.length === 0) return integer(data.total);
   if (data && data.total > 0) return `${integer(data.total)}+`;
@@ -183,7 +187,7 @@ function listLength(/** @type {Resource<Api.Output<"groups" | "connectors">>} */
  * @param {object} props
  * @param {Resource<Api.Health>} props.health
  * @param {Resource<Api.Reports>} props.reports
- * @param {Resource<Api.Output<"groups">>} props.groups
+ * @param {Resource<Api.ApplicationProblems>} props.groups
  * @param {Resource<Api.ConnectorList> | null} props.connectors Null without Kafka Connect.
  */
 function Figures({ health, reports, groups, connectors }) {
@@ -328,17 +332,15 @@ function useSources() {
   const hasConnect = useSession().features.connect.length > 0;
   const health = useHealth();
   const reports = useReports();
-  const groups = useApi("groups", { sort: "verdict", limit: 20 }, POLL);
-  const refusals = useApi("refusals", { sort: "last", order: "desc", limit: 100 }, POLL);
+  const groups = useApi("application-problems", {}, POLL);
   const connectors = useApi(hasConnect ? "connectors" : null, { sort: "state", limit: 6 }, POLL);
 
   /** @type {Source[]} */
   const sources = [
     source("brokers and partitions", health, healthFindings),
-    source("groups", groups, groupFindings),
+    source("groups and clients", groups, applicationFindings),
   ];
   if (hasConnect) sources.push(source("connectors", connectors, connectorFindings));
-  sources.push(source("refused clients", refusals, refusalFindings));
   sources.push(source("disks and certificates", reports, reportFindings));
 
   return { sources, health, reports, groups, connectors: hasConnect ? connectors : null };

@@ -32,6 +32,7 @@ pub fn response(response: &Response) -> String {
         Response::DeletedGroups(groups) => join(groups, |(id, error)| format!("{id} {error}")),
         Response::OffsetCount(count) => count.to_string(),
         Response::Rebalances(rebalances) => format!("{rebalances:?}"),
+        Response::Membership(membership) => format!("{membership:?}"),
 
         Response::Offsets(topics) => join(topics, topic_errors),
         Response::FetchedOffsets(topics) => join(topics, fetched_topic),

@@ -56,7 +56,7 @@ const isRestarting = (/** @type {number} */ id, /** @type {Api.Health | undefine
   health?.problems.some(({ kind, nodes }) => kind === "restarting" && nodes.includes(id));
 
 const isUnresponsive = (/** @type {number} */ id, /** @type {Api.Health | undefined} */ health) =>
-  health?.problems.some(({ kind, nodes }) => kind === "unresponsive" && nodes.includes(id));
+  health?.unresponsive_brokers.includes(id);
 
 /** @param {{broker: Api.Broker, health?: Api.Health}} props */
 export function BrokerState({ broker, health }) {

@@ -123,3 +123,34 @@ export const DeleteGroup = ({ group: { name, members } }) =>
   html`<${ChangeDialog} name="delete-group" title="Delete group" change=${() => ({ group: name })}
     retryKey=${members} done="Deleted group ${name}."
     onApplied=${() => navigate(href(["groups"]), { replace: true })} />`;
+
+const DELAY_MODES = [
+  { value: "limit", label: "A limit" },
+  { value: "default", label: "The default" },
+  { value: "muted", label: "Unlimited: mute the group" },
+];
+const MINUTE_MS = 60_000;
+
+/** Returns the value of the setting for a value of `DELAY_MODES`. */
+function delayMs(/** @type {string} */ mode, /** @type {Fields} */ { minutes }) {
+  if (mode === "limit") return String(Math.round(Number(minutes) * MINUTE_MS));
+  return mode === "muted" ? "-1" : null;
+}
+
+/** @param {Props} props */
+export function AllowDelay({ group: { name } }) {
+  const [mode, setMode] = useState("limit");
+  const change = (/** @type {Fields} */ fields) => ({
+    group: name,
+    delay_ms: delayMs(mode, fields),
+  });
+  const minutes = html`<${Field} label="Minutes" name="minutes" required inputmode="decimal"
+    pattern="[0-9]{1,9}([.][0-9]{1,3})?" title="A number of minutes" />`;
+
+  return html`<${ChangeDialog} name="allow-delay" title="Allowed delay" change=${change}
+    done="Set the allowed delay of group ${name}.">
+    <${Select} label="How long may records wait?" options=${DELAY_MODES} value=${mode}
+      onInput=${(event) => setMode(event.currentTarget.value)} />
+    ${mode === "limit" && minutes}
+  <//>`;
+}

@@ -8,20 +8,21 @@ import { Badge, Count, Duration, Sparkline, Status, Unknown } from "../../ui/val
 
 /** @typedef {{group: Api.GroupSummary}} Props */
 
-/** @type {Record<Api.Diagnosis["verdict"], {label: string, tone?: Tone}>} */
-export const VERDICTS = {
-  stuck: { label: "Stuck", tone: "bad" },
-  blocked: { label: "Blocked", tone: "bad" },
-  rebalancing: { label: "Rebalancing", tone: "warn" },
-  throttled: { label: "Throttled", tone: "warn" },
-  skewed: { label: "Skewed", tone: "warn" },
-  falling_behind: { label: "Falling behind", tone: "warn" },
-  not_committing: { label: "Not committing", tone: "warn" },
+/**
+ * The tone applies unless the group is a problem.
+ * @type {Record<Api.Diagnosis["verdict"], {label: string, tone?: Tone}>}
+ */
+const VERDICTS = {
+  stuck: { label: "Stuck", tone: "info" },
+  failed: { label: "Failed", tone: "info" },
+  blocked: { label: "Blocked", tone: "info" },
+  records_deleted: { label: "Records deleted", tone: "info" },
+  late: { label: "Late", tone: "info" },
+  throttled: { label: "Throttled", tone: "info" },
+  rebalancing: { label: "Rebalancing", tone: "info" },
   waiting: { label: "Waiting", tone: "info" },
   behind: { label: "Behind", tone: "info" },
-  catching_up: { label: "Catching up", tone: "info" },
   current: { label: "Current", tone: "good" },
-  reading: { label: "Reading", tone: "good" },
   no_members: { label: "No members" },
   unknown: { label: "Unknown" },
 };
@@ -34,10 +35,9 @@ const TOPICS_SHOWN_MAX = 2;
 export function verdictOf(/** @type {Api.GroupSummary} */ { diagnosis }) {
   if (!diagnosis) return VERDICTS.unknown;
 
-  // The API sets `rebalances` only for repeated rebalances. A single one is no problem.
-  const isSingleRebalance = diagnosis.verdict === "rebalancing" && !diagnosis.rebalances;
-  if (isSingleRebalance) return { ...VERDICTS.rebalancing, tone: "info" };
-  return VERDICTS[diagnosis.verdict];
+  const { label, tone } = VERDICTS[diagnosis.verdict];
+  if (diagnosis.severity) return { label, tone: diagnosis.severity === "error" ? "bad" : "warn" };
+  return { label: diagnosis.allowed_delay === "muted" ? `${label}, muted` : label, tone };
 }
 
 /** Returns whether the lag of a group only reflects its commit interval. */
@@ -92,7 +92,7 @@ export function LagChange({ group }) {
   if (keepsUp(group) || trend?.lag_change_per_second === 0)
     return html`<span class="soft">steady</span>`;
   if (!trend)
-    return html`<${Unknown} reason="The coordinator has seen too few commits of this group" />`;
+    return html`<${Unknown} reason="The coordinator has too few samples of this group" />`;
 
   const change = trend.lag_change_per_second;
   const sign = change > 0 ? "+" : "−";
