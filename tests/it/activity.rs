@@ -339,8 +339,8 @@ fn a_client_that_is_too_old_is_a_refusal_with_its_id() {
     let mut client = connect(&node, "legacy-7");
 
     // A client may try any version of ApiVersions.
-    client.send_body(ApiKey::ApiVersions as i16, 99, 1, &[]);
-    client.send_body(ApiKey::Produce as i16, 2, 2, &[]);
+    client.send_body(ApiKey::ApiVersions as i16, 99, 2, &[]);
+    client.send_body(ApiKey::Produce as i16, 2, 1, &[]);
 
     let refusals = eventually(|| Some(report(&node).refusals).filter(|found| !found.is_empty()));
     let [refusal] = &refusals[..] else {
