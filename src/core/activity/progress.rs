@@ -46,6 +46,8 @@ pub struct GroupProgress {
     pub rebalance_timeout_ms: Option<i32>,
     /// Topics with committed offsets that these members do not subscribe to.
     pub former_topics: BTreeSet<String>,
+    /// Whether the subscription of these members is known, so that `former_topics` is complete.
+    pub knows_subscription: bool,
 
     /// Time with members and with lag since a committed offset has last changed.
     pub stalled_ms: i64,
@@ -248,6 +250,7 @@ impl GroupProgress {
 
         self.rebalance_timeout_ms = membership.rebalance_timeout_ms;
         if let Some(subscribed) = &membership.topics {
+            self.knows_subscription = true;
             let topics: BTreeSet<&str> = positions.iter().map(|position| position.topic).collect();
             let former = topics
                 .into_iter()

@@ -104,6 +104,7 @@ impl RecordReader<'_> {
             id.take_if(|id| !(self.may_describe_transaction)(id));
         }
 
+        let confirmation_deadline = Instant::now() + self.limit;
         for group in groups {
             for partition in group.partitions.iter_mut().filter(|view| view.has_lag()) {
                 let result = if (self.may_read)(&partition.topic) {
@@ -115,7 +116,29 @@ impl RecordReader<'_> {
                 partition.time_lag_error = result.err();
                 add_retention(partition, &configs);
             }
+            confirm_deletions(client, group, confirmation_deadline).await;
             group.update_totals();
+        }
+    }
+}
+
+/// Corrects the deleted records by the current offsets of the group. Kafka Streams deletes the
+/// records of a repartition topic just after its commit, which may be after the view was read.
+async fn confirm_deletions(client: &Client, group: &mut GroupView, deadline: Instant) {
+    let has_deletion = |view: &PartitionView| view.deleted.is_some_and(|deleted| deleted > 0);
+    if !group.partitions.iter().any(has_deletion) || Instant::now() >= deadline {
+        return;
+    }
+    let Ok(offsets) = until(deadline, client.group_offsets(&group.group)).await else {
+        return;
+    };
+
+    for view in &mut group.partitions {
+        if let Some((deleted, earlier)) = view.deleted.zip(view.offset)
+            && let Some(current) = offsets.get(&view.name())
+        {
+            let advance = current.offset.saturating_sub(earlier).max(0);
+            view.deleted = Some((deleted - advance).max(0));
         }
     }
 }

@@ -242,12 +242,13 @@ pub(super) struct Evidence<'a> {
 
 impl<'a> Evidence<'a> {
     fn new(group: &'a GroupView, facts: &'a Facts<'a>, backlogs: Backlogs<'a>) -> Self {
-        let mut former_topics = unassigned_topics(group);
-        let sampled = facts
-            .progress
-            .iter()
-            .flat_map(|progress| &progress.former_topics);
-        former_topics.extend(sampled.map(String::as_str));
+        // A subscribed topic can lack an assignment, if the members disagree on the subscription.
+        let former_topics = match facts.progress {
+            Some(progress) if progress.knows_subscription => {
+                progress.former_topics.iter().map(String::as_str).collect()
+            }
+            _ => unassigned_topics(group),
+        };
 
         let mut subscribed = Vec::from_iter(&group.partitions);
         subscribed.retain(|partition| !former_topics.contains(partition.topic.as_str()));

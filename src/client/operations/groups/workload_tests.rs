@@ -402,6 +402,42 @@ fn deleted_records_are_an_error_unless_the_group_is_muted() {
 }
 
 #[test]
+fn a_subscribed_topic_without_an_assignment_is_judged() {
+    let membership = Membership {
+        has_members: true,
+        topics: Some(["read".to_owned(), "t".to_owned()].into()),
+        ..Membership::default()
+    };
+    let mut progress = Progress::default();
+    for now_s in (10..=FAULT_S).step_by(10) {
+        let position = Position {
+            topic: "t",
+            partition: 0,
+            offset: 0,
+            end: Some(now_s),
+            stable: None,
+        };
+        progress.record("g", &membership, &[position], now_s * 1000);
+    }
+
+    let state = running(0);
+    let mut view = view(&state, FAULT_S);
+    read_first_record(&mut view.partitions[0], &state, Setup::default(), FAULT_S);
+    view.partitions.push(PartitionView {
+        topic: "read".to_owned(),
+        member: Some("m".to_owned()),
+        ..PartitionView::default()
+    });
+
+    let sampled = progress.latest(None);
+    let facts = Facts {
+        progress: sampled.first(),
+        ..Facts::default()
+    };
+    assert_eq!(diagnose(&mut view, &facts).severity, Some(Error));
+}
+
+#[test]
 fn a_former_topic_is_named_but_not_judged() {
     let mut progress = Progress::default();
     let membership = Membership {

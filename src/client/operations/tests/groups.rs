@@ -178,6 +178,23 @@ async fn time_lag_is_the_age_of_the_first_unread_record() {
 }
 
 #[tokio::test]
+async fn records_that_are_deleted_just_after_their_commit_were_not_unread() {
+    let (_cluster, client) = start(1).await;
+    write(&client, None, &[5, 4, 3]).await;
+    commit(&client, "g", 0).await;
+    let mut view = groups::describe(&client, "g").await.unwrap();
+
+    commit(&client, "g", 2).await;
+    let before = BTreeMap::from([(partition(0), 2)]);
+    assert_eq!(client.delete_records(&before).await[&partition(0)], Ok(2));
+
+    RecordReader::UNRESTRICTED
+        .add_time_lag(&client, slice::from_mut(&mut view))
+        .await;
+    assert_eq!(view.partitions[0].deleted, Some(0));
+}
+
+#[tokio::test]
 async fn markers_and_aborted_records_are_no_lag_but_an_open_transaction_blocks() {
     let (_cluster, client) = start(1).await;
     write_committed_and_aborted(&client).await;
