@@ -15,6 +15,7 @@ use ottla_api::client_failover::StoppedBrokers;
 use ottla_api::cpu_permits::CpuPermits;
 use ottla_api::data::FetchState;
 use ottla_api::elections::UncleanElections;
+use ottla_api::isr_removals::IsrRemovals;
 use ottla_api::request_metrics::RequestMetrics;
 use ottla_api::sasl::Logins;
 use ottla_api::share::ShareFetchState;
@@ -119,6 +120,7 @@ pub(super) fn assemble(
         activity: Activity::new(clock.now_ms()),
         telemetry_patterns: PatternCache::default(),
         unclean_elections: UncleanElections::default(),
+        isr_removals: IsrRemovals::default(),
         stopped_brokers: StoppedBrokers::default(),
         clock: clock.clone(),
         started_ms: clock.now_ms(),

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::CommandError;
 use super::connection::Verbs;
+use super::fingerprint::FingerprintOptions;
 use super::output::{Output, count, ids, or_dash};
 use super::times::wait_time;
 use super::{roll, voters};
@@ -76,6 +77,9 @@ The check lists only the damage that a broker has already detected. 'ottla scrub
     RemoveController(voters::RemoveController),
     /// List the feature levels.
     Features,
+    /// Save the topics, configs, offsets, ACLs, quotas and users, or compare them with a saved
+    /// state.
+    Fingerprint(FingerprintOptions),
     /// Restart, upgrade or replace all nodes one after the other, and wait until each step is safe.
     #[command(alias = "restart", after_help = roll::HELP)]
     Roll(roll::RollOptions),
@@ -150,6 +154,7 @@ impl Verbs for Verb {
             Self::AddController(add) => add.run(client, output).await,
             Self::RemoveController(remove) => remove.run(client, output).await,
             Self::Features => features(client, output).await,
+            Self::Fingerprint(fingerprint) => fingerprint.run(client, output).await,
             Self::Roll(roll) => roll.run(client, output).await,
             Self::Unregister { id, .. } => unregister(client, output, id).await,
         }

@@ -14,6 +14,7 @@ mod acl;
 mod balance;
 mod bench;
 mod broker;
+mod canary;
 mod client;
 mod cluster;
 mod config;
@@ -22,6 +23,7 @@ mod confirm;
 mod connection;
 mod consume;
 mod error;
+mod fingerprint;
 mod group;
 mod group_offsets;
 mod group_seek;
@@ -101,6 +103,9 @@ pub enum Command {
     /// Move partitions to the brokers that a plan names.
     #[command(after_help = reassign::EXAMPLES)]
     Reassign(Noun<reassign::Verb>),
+    /// Try one Ottla broker in a cluster of Apache Kafka, and check how it does.
+    #[command(after_help = canary::EXAMPLES)]
+    Canary(Noun<canary::Verb>),
     /// List, describe and abort transactions.
     #[command(after_help = txn::EXAMPLES)]
     Txn(Noun<txn::Verb>),
@@ -140,6 +145,7 @@ impl Command {
             Self::Repair(repair) => repair.run(),
             Self::Balance(noun) => noun.run(),
             Self::Reassign(noun) => noun.run(),
+            Self::Canary(noun) => noun.run(),
             Self::Txn(noun) => noun.run(),
             Self::Acl(noun) => noun.run(),
             Self::User(noun) => noun.run(),
@@ -196,6 +202,11 @@ impl Command {
                 "describe on cluster; for changes, alter on cluster; for --throttle, also \
                  alter-configs on cluster and on all topics"
             }
+            Self::Canary(noun) => noun.verb.permissions(),
+            Self::Cluster(Noun {
+                verb: cluster::Verb::Fingerprint(_),
+                ..
+            }) => fingerprint::PERMISSIONS,
             Self::Cluster(_) | Self::Acl(_) | Self::User(_) => {
                 "describe on cluster; for changes, alter on cluster"
             }

@@ -5,6 +5,7 @@
 //! afterwards. A *driver* runs the balancer: normally an Ottla broker, and in a cluster without
 //! one, this command.
 
+use std::collections::BTreeSet;
 use std::io::{Read as _, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,7 +27,7 @@ use super::output::{Output, ids};
 use super::{CommandError, Confirm};
 
 /// Time between two requests for the progress.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub const EXAMPLES: &str = "\
 Examples:
@@ -178,80 +179,76 @@ impl Apply {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         let plan = read_plan(&self.plan)?;
         let change = Change::new(client, &plan).await?;
-
-        match self.throttle {
-            Some(rate) => self.run_throttled(client, output, &change, rate).await,
-            None => self.run_unthrottled(client, output, &change).await,
-        }
-    }
-
-    async fn run_unthrottled(
-        &self,
-        client: &Client,
-        output: Output,
-        change: &Change,
-    ) -> Result<(), CommandError> {
         let moves = &change.moves;
-        if !self.confirm_moves(client, output, moves, &[])? {
-            return Ok(());
-        }
-        if moves.is_empty() {
-            return print_completion(output, moves);
-        }
 
-        change.start(client).await?;
-        if !self.wait {
-            return output.print(moves, || {
+        let waits = self.wait || self.throttle.is_some() || moves.is_empty();
+        if waits {
+            if move_and_wait(client, output, &change, self.throttle, self.confirm).await? {
+                print_completion(output, moves)?;
+            }
+        } else if confirm_moves(client, output, self.confirm, moves, &[])? {
+            change.start(client).await?;
+            output.print(moves, || {
                 println!("started. Show the progress with: ottla reassign status")
-            });
+            })?;
         }
+        Ok(())
+    }
+}
 
-        wait(client, output, change).await?;
-        print_completion(output, moves)
+/// Asks for confirmation, starts the moves, and waits until they are complete. `throttle` is in
+/// bytes per second. Returns false after a dry run.
+pub async fn move_and_wait(
+    client: &Client,
+    output: Output,
+    change: &Change,
+    throttle: Option<u64>,
+    confirm: Confirm,
+) -> Result<bool, CommandError> {
+    let moves = &change.moves;
+    let Some(rate_bytes_per_s) = throttle else {
+        let is_confirmed = confirm_moves(client, output, confirm, moves, &[])?;
+        if is_confirmed && !moves.is_empty() {
+            change.start(client).await?;
+            wait(client, output, change).await?;
+        }
+        return Ok(is_confirmed);
+    };
+
+    let observation = Observation::read(client).await?;
+    let replicas = moves
+        .iter()
+        .map(|planned| (&planned.from[..], &planned.to[..]));
+    let warnings = balancer::throttle_warnings(&observation, replicas, rate_bytes_per_s);
+    if !confirm_moves(client, output, confirm, moves, &warnings)? {
+        return Ok(false);
     }
 
-    async fn run_throttled(
-        &self,
-        client: &Client,
-        output: Output,
-        change: &Change,
-        rate_bytes_per_s: u64,
-    ) -> Result<(), CommandError> {
-        let moves = &change.moves;
-        let observation = Observation::read(client).await?;
-        let replicas = moves
-            .iter()
-            .map(|planned| (&planned.from[..], &planned.to[..]));
-        let warnings = balancer::throttle_warnings(&observation, replicas, rate_bytes_per_s);
-        if !self.confirm_moves(client, output, moves, &warnings)? {
-            return Ok(());
-        }
+    // Run the driver even if nothing is left to move. An interrupted earlier run may have left
+    // throttles behind.
+    let driver = Driver::for_command(&observation, &[]);
+    move_throttled(client, driver, &change.targets, rate_bytes_per_s).await?;
+    Ok(true)
+}
 
-        // Run the driver even if nothing is left to move. An interrupted earlier run may have left
-        // throttles behind.
-        let driver = Driver::for_command(&observation, &[]);
-        move_throttled(client, driver, &change.targets, rate_bytes_per_s).await?;
-        print_completion(output, moves)
+/// Asks for confirmation if there are moves or warnings. Returns false after a dry run.
+fn confirm_moves(
+    client: &Client,
+    output: Output,
+    confirm: Confirm,
+    moves: &[Move],
+    warnings: &[String],
+) -> Result<bool, CommandError> {
+    let mut lines: Vec<String> = moves.iter().map(describe).collect();
+    lines.extend(describe_reductions(moves));
+    lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
+
+    // Without moves and warnings, there is nothing to confirm. A dry run still needs `ask`, which
+    // prints the result of the dry run.
+    if lines.is_empty() && !confirm.is_dry_run() {
+        return Ok(true);
     }
-
-    /// Asks for confirmation if there are moves or warnings. Returns false after a dry run.
-    fn confirm_moves(
-        &self,
-        client: &Client,
-        output: Output,
-        moves: &[Move],
-        warnings: &[String],
-    ) -> Result<bool, CommandError> {
-        let mut lines: Vec<String> = moves.iter().map(describe).collect();
-        lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
-
-        // Without moves and warnings, there is nothing to confirm. A dry run still needs `ask`,
-        // which prints the result of the dry run.
-        if lines.is_empty() && !self.confirm.is_dry_run() {
-            return Ok(true);
-        }
-        self.confirm.ask(client, output, moves, &lines)
-    }
+    confirm.ask(client, output, moves, &lines)
 }
 
 fn print_completion(output: Output, moves: &[Move]) -> Result<(), CommandError> {
@@ -297,6 +294,16 @@ fn describe(planned: &Move) -> String {
         to,
     } = planned;
     format!("move {topic}-{partition} from {} to {}", ids(from), ids(to))
+}
+
+/// Returns a line for each topic that will have fewer replicas, which is easy to miss in a list of
+/// moves.
+fn describe_reductions(moves: &[Move]) -> BTreeSet<String> {
+    let line = |planned: &Move| {
+        let (topic, from, to) = (&planned.topic, planned.from.len(), planned.to.len());
+        (to < from).then(|| format!("lower the replication factor of {topic} from {from} to {to}"))
+    };
+    moves.iter().filter_map(line).collect()
 }
 
 /// Waits until all moves are complete, and prints how many remain whenever that changes.
@@ -367,7 +374,7 @@ async fn cancel(
 /// An Ottla broker removes them by itself. In a cluster without one, this command runs the balancer
 /// until it has cleaned up. That is skipped while the balancer has requests or moves of its own,
 /// because running it would also continue that work.
-async fn remove_throttles(client: &Client) -> Result<(), CommandError> {
+pub async fn remove_throttles(client: &Client) -> Result<(), CommandError> {
     // The moves are already cancelled. Do not fail if the state of the balancer cannot be read,
     // which needs more permissions than the cancellation.
     let Ok(state) = balance::observe(client).await else {

@@ -187,7 +187,7 @@ fn print_report(report: &ScrubReport) {
     }
 }
 
-fn print_comparison(comparison: &Comparison) {
+pub fn print_comparison(comparison: &Comparison) {
     let partitions = count(comparison.partitions, "partition");
     let read = bytes_text(comparison.read_bytes);
 

@@ -18,7 +18,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     (
         "Operate a cluster",
         &[
-            "cluster", "broker", "balance", "reassign", "log-dirs", "tier", "scrub", "repair",
+            "cluster", "broker", "canary", "balance", "reassign", "log-dirs", "tier", "scrub", "repair",
             "bench",
         ],
     ),

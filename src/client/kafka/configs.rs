@@ -254,6 +254,24 @@ impl Client {
             .collect())
     }
 
+    /// Like [`Self::topic_configs`] for all configs, with the defaults of this broker.
+    pub async fn topic_configs_at(
+        &self,
+        broker: i32,
+        topics: &[&str],
+    ) -> Result<BTreeMap<String, Result<Vec<ConfigEntry>, ApiError>>, ClientError> {
+        let resources = topics
+            .iter()
+            .map(|topic| resource_to_describe(&ConfigResource::new(ResourceKind::Topic, *topic)));
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+
+        let response = self.retry(|| self.broker(broker, &request)).await?;
+        let results = response.results.into_iter();
+        Ok(results
+            .map(|result| (result.resource_name.to_string(), entries(result)))
+            .collect())
+    }
+
     /// Sets configs, or resets them to their defaults if the value is `None`. Other configs keep
     /// their values.
     pub async fn alter_configs(

@@ -5,12 +5,14 @@
 
 pub mod access;
 pub mod balancer;
+pub mod canary;
 pub mod clients;
 pub mod cluster;
 pub mod configs;
 mod controller_addresses;
 pub mod elections;
 mod error;
+pub mod fingerprint;
 pub mod groups;
 pub mod health;
 pub mod lineage;

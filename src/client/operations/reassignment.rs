@@ -1,6 +1,6 @@
 //! Starts, lists and cancels moves of partitions to given brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::TopicPartition;
 use ottla_client::partitions::reassignment_plan::Plan;
@@ -49,6 +49,8 @@ pub struct Change {
     pub moves: Vec<Move>,
     /// The new replicas of the partitions in `moves`.
     pub targets: BTreeMap<TopicPartition, Vec<i32>>,
+    /// The partitions that reach their target when the move in progress is cancelled.
+    pub cancellations: BTreeSet<TopicPartition>,
 }
 
 impl Change {
@@ -68,16 +70,20 @@ impl Change {
         targets.retain(|partition, replicas| current.get(partition) != Some(replicas));
         let cluster = client.current_cluster().await;
         let moves = moves(&cluster, &current, &targets)?;
-        Ok(Self { moves, targets })
+        Ok(Self {
+            moves,
+            targets,
+            cancellations: BTreeSet::new(),
+        })
     }
 
     /// Starts the moves. Some moves may have started even if this returns an error.
     pub async fn start(&self, client: &Client) -> Result<(), OperationError> {
-        let requested = self
-            .targets
-            .iter()
-            .map(|(partition, replicas)| (partition.clone(), Some(replicas.clone())))
-            .collect();
+        let mut requested = BTreeMap::new();
+        for (partition, replicas) in &self.targets {
+            let is_cancelled = self.cancellations.contains(partition);
+            requested.insert(partition.clone(), (!is_cancelled).then(|| replicas.clone()));
+        }
         reassign(client, &requested).await
     }
 

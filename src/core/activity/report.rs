@@ -53,8 +53,14 @@ pub struct Report {
     /// Version of Ottla.
     pub version: String,
     pub started_ms: i64,
+    /// Whether the previous process has crashed. A failure of the machine is not detected.
+    pub has_crashed: bool,
     /// Time of the report, by the clock of the broker.
     pub now_ms: i64,
+    /// How often a replica of the broker has left its ISR since the start, apart from
+    /// reassignments.
+    pub isr_removals: u64,
+    pub last_isr_removal_ms: Option<i64>,
     pub certificates: Vec<Certificate>,
     pub applications: Vec<Application>,
     /// The latest first.

@@ -32,6 +32,7 @@ use super::client_failover::StoppedBrokers;
 use super::cpu_permits::CpuPermits;
 use super::data::FetchState;
 use super::elections::UncleanElections;
+use super::isr_removals::IsrRemovals;
 use super::quotas;
 use super::request_metrics::RequestMetrics;
 use super::sasl::Logins;
@@ -95,6 +96,7 @@ pub struct Node {
     /// Cache for the patterns with which client metrics subscriptions select clients (KIP-714).
     pub telemetry_patterns: PatternCache,
     pub unclean_elections: UncleanElections,
+    pub isr_removals: IsrRemovals,
     /// Brokers that have just completed a controlled shutdown, which Metadata still lists for
     /// producers.
     pub stopped_brokers: StoppedBrokers,
@@ -126,11 +128,15 @@ impl Node {
             self.telemetry_patterns.clear();
         }
 
-        // These two compare the new image with the previous one, so it is replaced last.
+        // These compare the new image with the previous one, so it is replaced last.
+        let previous = self.image.load_full();
+        let id = self.config.node_id;
         self.unclean_elections
-            .count_elections(&self.image.load(), image, delta);
+            .count_elections(&previous, image, delta);
+        self.isr_removals
+            .record(id, &previous, image, delta, self.clock.now_ms());
         self.stopped_brokers
-            .record(&self.image.load(), image, delta, self.clock.monotonic_ms());
+            .record(&previous, image, delta, self.clock.monotonic_ms());
         self.image.store(Arc::clone(image));
     }
 }

@@ -14,28 +14,29 @@ pub struct UncleanElections(AtomicU64);
 impl UncleanElections {
     /// Counts the unclean elections between two metadata images.
     pub(super) fn count_elections(&self, before: &Image, after: &Image, delta: &Delta) {
-        let mut unclean = 0;
-        for (id, changed) in &delta.topics {
-            let (Some(old), Some(new)) = (before.topics.by_id(*id), after.topics.by_id(*id)) else {
-                continue;
-            };
-
-            for index in &changed.partitions {
-                if let Some(old) = old.partitions.get(index)
-                    && let Some(new) = new.partitions.get(index)
-                    && is_unclean(old, new)
-                {
-                    unclean += 1;
-                }
-            }
-        }
-
-        self.0.fetch_add(unclean, Ordering::Relaxed);
+        let changes = changed_partitions(before, after, delta);
+        let unclean = changes.filter(|(old, new)| is_unclean(old, new)).count();
+        self.0.fetch_add(unclean as u64, Ordering::Relaxed);
     }
 
     pub fn count(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
+}
+
+/// Returns the old and the new state of each changed partition that both images contain.
+pub(super) fn changed_partitions<'a>(
+    before: &'a Image,
+    after: &'a Image,
+    delta: &'a Delta,
+) -> impl Iterator<Item = (&'a Partition, &'a Partition)> {
+    delta.topics.iter().flat_map(move |(id, changed)| {
+        let topics = before.topics.by_id(*id).zip(after.topics.by_id(*id));
+        changed.partitions.iter().filter_map(move |index| {
+            let (old, new) = topics?;
+            Some((&**old.partitions.get(index)?, &**new.partitions.get(index)?))
+        })
+    })
 }
 
 /// Returns whether the new leader may lack committed records: it was neither in the ISR nor an

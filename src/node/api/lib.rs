@@ -29,6 +29,7 @@ pub mod event_counts;
 mod forwarding;
 pub mod hidden_topics;
 mod internal_requests;
+pub mod isr_removals;
 mod operations;
 mod remote_status;
 mod repairs;

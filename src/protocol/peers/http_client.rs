@@ -1,5 +1,5 @@
 //! HTTP client for services that are not part of the cluster: OAuth providers, which supply
-//! verification keys and tokens, schema registries, and Kafka Connect.
+//! verification keys and tokens, schema registries, Kafka Connect, and exporters of metrics.
 //!
 //! These services are not trusted: their responses are limited in size and time, and redirects are
 //! not followed, because only the configured URLs are allowed.
@@ -110,6 +110,17 @@ impl HttpClient {
     /// Sends a GET request for the configured URL, and returns the body of a successful response.
     pub async fn get(&self) -> Result<Bytes, HttpError> {
         self.send(Request::get(self.path()), Bytes::new()).await
+    }
+
+    /// Like [`Self::get`], for a body of at most `bytes_max`.
+    pub async fn get_up_to(&self, bytes_max: usize) -> Result<Bytes, HttpError> {
+        let request = Request::get(self.path());
+        let bodies = Bodies::All { bytes_max };
+
+        match self.send_and_read(request, Bytes::new(), bodies).await? {
+            (status, body) if status.is_success() => Ok(body),
+            (status, _) => Err(HttpError::Status(status)),
+        }
     }
 
     /// Like [`Self::get`], with basic authentication. `credentials` has the form `USER:PASSWORD`.

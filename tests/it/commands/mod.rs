@@ -3,8 +3,10 @@
 
 mod administration;
 mod balancing;
+mod canary;
 mod epoch_reset;
 mod expressions;
+mod fingerprint;
 mod hints;
 mod maintenance;
 mod metadata;

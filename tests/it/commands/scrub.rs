@@ -16,13 +16,13 @@ use crate::cluster::create_with;
 use crate::node::Node;
 
 /// Size of a batch with one record of one byte.
-const BATCH_BYTES: u64 = 69;
+pub const BATCH_BYTES: u64 = 69;
 const READ_UNCOMMITTED: &str = "consume t --exit -X isolation.level=read_uncommitted";
 const SEGMENT: &str = "t-0/00000000000000000000.log";
 
 impl Commands {
     /// Returns the exit code and the JSON output.
-    fn json(&self, arguments: &str) -> (i32, Value) {
+    pub fn json(&self, arguments: &str) -> (i32, Value) {
         let (code, out, error) = self.spawn(&format!("{arguments} -o json")).finish();
         let value =
             serde_json::from_str(&out).unwrap_or_else(|_| panic!("{arguments}: {out} {error}"));
@@ -41,7 +41,7 @@ impl Commands {
 }
 
 /// Starts four brokers. The first three have the topic `t` with four batches.
-fn replicated(settings: &[(&str, &str)]) -> (Cluster, Commands) {
+pub fn replicated(settings: &[(&str, &str)]) -> (Cluster, Commands) {
     let cluster = Cluster::start_with(4, settings).unwrap();
     let ottla = Commands(cluster.address(4).unwrap());
     create_with(&mut Client::connect(ottla.0), "t", &[1, 2, 3], 1);
@@ -50,7 +50,7 @@ fn replicated(settings: &[(&str, &str)]) -> (Cluster, Commands) {
     (cluster, ottla)
 }
 
-fn segment(cluster: &Cluster, broker: i32) -> PathBuf {
+pub fn segment(cluster: &Cluster, broker: i32) -> PathBuf {
     cluster.data_dir().join(format!("node-{broker}/{SEGMENT}"))
 }
 

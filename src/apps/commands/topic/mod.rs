@@ -3,7 +3,7 @@
 
 mod describe;
 mod elect_leaders;
-mod selection;
+pub mod selection;
 mod trim;
 
 use std::collections::BTreeMap;

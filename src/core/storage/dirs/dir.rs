@@ -147,6 +147,11 @@ impl LogDir {
         self.clean_shutdown.is_some()
     }
 
+    /// Returns whether the previous process has crashed while the operating system kept running.
+    pub fn has_process_crashed(&self) -> bool {
+        !self.was_clean_shutdown() && self.last_run.is_some()
+    }
+
     /// Broker epoch of the last clean shutdown, or −1.
     pub fn broker_epoch(&self) -> i64 {
         self.clean_shutdown.unwrap_or(UNKNOWN_BROKER_EPOCH)

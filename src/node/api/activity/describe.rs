@@ -120,10 +120,15 @@ fn respond(ctx: &Ctx, error: ErrorCode, report: Report) -> Response {
 
 /// Collects the parts of the report that the query selects, regardless of permissions.
 fn report(node: &Node, query: &Query) -> Report {
+    let dirs = node.replicas.log_dirs().dirs();
+    let isr_removals = node.isr_removals.get();
     let mut report = Report {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         started_ms: node.started_ms,
+        has_crashed: dirs.iter().any(|dir| dir.has_process_crashed()),
         now_ms: node.clock.now_ms(),
+        isr_removals: isr_removals.count,
+        last_isr_removal_ms: isr_removals.last_ms,
         certificates: certificates(node),
         series: series(node, query),
         balancer: balancer(node, query),
