@@ -7,16 +7,17 @@
 //! *journal* in the log directories, with which it can be undone.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use ottla_api::Node;
 use ottla_base::ids::METADATA_TOPIC;
 use ottla_base::{TopicPartition, Uuid};
-use ottla_config::{BrokerConfig, SettingError};
+use ottla_config::{BrokerConfig, SettingError, Settings as _, keys};
 use ottla_kraft::lifecycle::previous_broker_epoch;
 use ottla_metadata::Image;
 use ottla_replica::startup::incomplete_eligible_replica;
-use ottla_storage::dirs::{IMPORT_JOURNAL, Owner};
+use ottla_storage::dirs::{IMPORT_JOURNAL, Owner, REHEARSAL_MARKER};
 use ottla_storage::disk::Disk;
 use ottla_storage::names::{PartitionDirName, file_name};
 use ottla_storage::{StorageError, read_topic_id};
@@ -35,6 +36,8 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
         .join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
 
     for dir in config.log_dirs.iter().chain([&config.metadata_log_dir]) {
+        check_rehearsal(config, dir)?;
+
         // Skip directories without a readable `meta.properties`. Problems with them are reported
         // when they are opened.
         let Ok(Some(owner)) = Owner::read(dir) else {
@@ -61,6 +64,35 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
     }
 
     Ok(())
+}
+
+/// Fails if `dir` is a copy for `ottla zookeeper rehearse`, and the node could reach another
+/// machine or an object store. With the real configuration, retention would delete real remote
+/// segments.
+fn check_rehearsal(config: &BrokerConfig, dir: &Path) -> Result<(), StorageError> {
+    let marker = dir.join(REHEARSAL_MARKER);
+    if !marker.exists() || is_isolated(config) {
+        return Ok(());
+    }
+
+    Err(StorageError::Directory(format!(
+        "{} marks this directory as a copy for a rehearsal, which must have only loopback \
+         addresses and no tiered storage. Use the configuration that `ottla zookeeper rehearse` \
+         has created",
+        marker.display()
+    )))
+}
+
+fn is_isolated(config: &BrokerConfig) -> bool {
+    let listeners = config.listeners.all.iter();
+    let bound = listeners.clone().map(|listener| &listener.host);
+    let advertised = listeners.filter_map(|listener| Some(&listener.advertised.as_ref()?.host));
+    let voters = config.voters.iter().map(|voter| &voter.host);
+    let bootstrap = config.bootstrap_controllers.iter().map(|(host, _)| host);
+
+    let is_loopback = |host: &String| host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let mut hosts = bound.chain(advertised).chain(voters).chain(bootstrap);
+    hosts.all(is_loopback) && !config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE)
 }
 
 /// Returns whether a directory with the `meta.properties` of a ZooKeeper-based broker still needs
@@ -249,5 +281,40 @@ mod tests {
         // files, so they are valid if there is a metadata log.
         fs::create_dir(dir.path().join("__cluster_metadata-0")).expect("created");
         check(&config).expect("its own");
+    }
+
+    #[test]
+    fn a_copy_for_a_rehearsal_needs_an_isolated_node() {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::write(dir.path().join(REHEARSAL_MARKER), "").expect("written");
+
+        let is_accepted = |changes: &[(&str, &str)]| {
+            let isolated = [
+                ("log.dirs", dir.path().to_str().expect("UTF-8")),
+                ("process.roles", "broker"),
+                ("node.id", "2"),
+                ("listeners", "PLAINTEXT://127.0.0.1:19092"),
+                ("controller.listener.names", "CONTROLLER"),
+                ("controller.quorum.voters", "1@127.0.0.1:19093"),
+            ];
+            let settings = isolated.iter().chain(changes);
+            let overrides: Vec<_> = settings
+                .map(|(key, value)| (key.to_string(), value.to_string()))
+                .collect();
+            let config = BrokerConfig::load(&Source {
+                file: None,
+                overrides: &overrides,
+                environment: &|_| None,
+            });
+            check(&config.expect("a configuration")).is_ok()
+        };
+
+        assert!(is_accepted(&[]));
+        assert!(!is_accepted(&[("listeners", "PLAINTEXT://:19092")]));
+        assert!(!is_accepted(&[("controller.quorum.voters", "1@real:9093")]));
+        assert!(!is_accepted(&[
+            ("remote.log.storage.system.enable", "true"),
+            ("ottla.tiered.url", "s3://real"),
+        ]));
     }
 }

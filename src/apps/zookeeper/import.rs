@@ -29,8 +29,8 @@ use ottla_kraft::metadata_log::snapshot_file::{self, Head, SnapshotId};
 use ottla_metadata::Image;
 use ottla_offline::config::{directories, load_for_tool};
 use ottla_storage::dirs::{
-    ClusterIdentity, DirLock, IMPORT_JOURNAL, MetaProperties, Owner, lock_holder, new_directory_id,
-    was_closed_cleanly,
+    ClusterIdentity, DirLock, IMPORT_JOURNAL, MetaProperties, Owner, REHEARSAL_MARKER, lock_holder,
+    new_directory_id, was_closed_cleanly,
 };
 use ottla_storage::disk::Disk;
 use ottla_storage::names::file_name;
@@ -127,7 +127,10 @@ fn import_locked(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> 
     );
 
     findings.add_vendor_refusals(config);
-    if config.is_broker && !config.log_dirs.iter().all(|dir| was_closed_cleanly(dir)) {
+    // The copies of a rehearsal are from a running broker.
+    let has_crashed =
+        |dir: &PathBuf| !was_closed_cleanly(dir) && !dir.join(REHEARSAL_MARKER).exists();
+    if config.is_broker && config.log_dirs.iter().any(has_crashed) {
         findings.note(
             "this broker was not stopped cleanly. If its machine has lost power, start it after \
              the others, because it may lack records",

@@ -4,7 +4,8 @@
 //! The conversion has three commands. `check` and `export` read ZooKeeper (module `znodes`) and
 //! convert its contents to metadata records (`records`). `check` also creates the configuration of
 //! a node for KRaft (`new_config`). `import` writes the topic ids, `meta.properties` and the
-//! exported metadata into the log directories of the node.
+//! exported metadata into the log directories of the node. `rehearse` runs the export and the
+//! import on copies of the directories.
 
 mod check;
 mod export;
@@ -15,6 +16,7 @@ mod old_broker;
 mod partition_dirs;
 mod passwords;
 mod records;
+mod rehearsal;
 #[cfg(test)]
 mod tests;
 mod znodes;
@@ -40,7 +42,8 @@ pub const EXAMPLES: &str = concat!(
     "  4. On each node:                   ",
     "ottla kraft.properties\n",
     "\n",
-    "There is no way back to ZooKeeper after step 4.",
+    "There is no way back to ZooKeeper after step 4, so try the import on copies after step 1:\n",
+    "  ottla zookeeper rehearse server.properties kraft.properties --copies DIR... --output DIR",
 );
 
 #[derive(clap::Subcommand)]
@@ -48,6 +51,9 @@ pub enum Command {
     /// List the obstacles while the cluster runs, and create the configuration of this node for
     /// KRaft.
     Check(check::Check),
+    /// Import copies of the log directories into an isolated cluster on this machine, while the
+    /// real one runs.
+    Rehearse(rehearsal::Rehearsal),
     /// Save the metadata of the stopped cluster in a file. ZooKeeper is only read.
     Export(export::ExportOptions),
     /// Convert the log directories of this node. It can be repeated, and undone until the first
@@ -73,6 +79,7 @@ impl Command {
 
         match self {
             Self::Check(check) => runtime.block_on(check.run()),
+            Self::Rehearse(rehearsal) => runtime.block_on(rehearsal.run()),
             Self::Export(export) => runtime.block_on(export.run()),
             Self::Import(import) => import.run(),
         }

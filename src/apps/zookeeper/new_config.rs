@@ -443,7 +443,7 @@ fn has_continuation(line: &str) -> bool {
 }
 
 /// Escapes a value for a properties file, so that it contains only printable ASCII.
-fn escape(value: &str) -> String {
+pub fn escape(value: &str) -> String {
     let escape = |unit: u16| match u8::try_from(unit) {
         Ok(b'\\') => "\\\\".to_owned(),
         Ok(b'\n') => "\\n".to_owned(),

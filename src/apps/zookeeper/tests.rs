@@ -22,6 +22,7 @@ use crate::findings::Findings;
 use crate::import::{Import, Stage, import, undo};
 use crate::new_config::NewConfig;
 use crate::records::{Conversion, OriginalEpochs};
+use crate::rehearsal::Rehearsal;
 use crate::znodes::Znodes;
 
 const VOTERS: &str = "1@localhost:9093";
@@ -48,10 +49,7 @@ fn convert(more: &[(&str, &str)]) -> (Image, Findings) {
     (image, findings)
 }
 
-fn convert_from_epoch(
-    min_leader_epoch: i32,
-    more: &[(&str, &str)],
-) -> (Image, OriginalEpochs, Findings) {
+fn znodes(more: &[(&str, &str)]) -> Znodes {
     let znode = |&(path, text): &(&str, &str)| {
         (
             path.to_owned(),
@@ -61,11 +59,17 @@ fn convert_from_epoch(
             },
         )
     };
-    let znodes = Znodes {
+    Znodes {
         all: CLUSTER.iter().chain(more).map(znode).collect(),
         ..Znodes::default()
-    };
+    }
+}
 
+fn convert_from_epoch(
+    min_leader_epoch: i32,
+    more: &[(&str, &str)],
+) -> (Image, OriginalEpochs, Findings) {
+    let znodes = znodes(more);
     let mut findings = Findings::default();
     let Conversion {
         image,
@@ -582,4 +586,92 @@ fn the_epoch_of_a_partition_without_a_state_is_raised() {
         &mut findings,
     );
     assert!(findings.problems.is_empty(), "{findings:?}");
+}
+
+/// Runs a rehearsal on the directories `a` and `b` of `copy`, for a cluster with tiered storage.
+fn rehearse(copy: &Broker) -> anyhow::Result<()> {
+    #[derive(clap::Parser)]
+    struct Arguments {
+        #[command(flatten)]
+        rehearsal: Rehearsal,
+    }
+
+    copy.write(
+        "kraft.properties",
+        "process.roles=broker\nnode.id=1\nlisteners=PLAINTEXT://real:9092\nlog.dirs=/real\n\
+         controller.listener.names=CONTROLLER\ncontroller.quorum.voters=5@real:9093\n\
+         ottla.tiered.url=s3://real\nlog.retention.ms=-1\n",
+    );
+    let root = copy.root.path().display();
+    let words = format!(
+        "rehearse old {root}/kraft.properties --copies {root}/a {root}/b --output {root}/out"
+    );
+    let arguments = <Arguments as clap::Parser>::try_parse_from(words.split(' '))?;
+
+    let znodes = znodes(&[
+        (
+            "/config/topics/t",
+            r#"{"config":{"remote.storage.enable":"true"}}"#,
+        ),
+        (
+            "/config/brokers/<default>",
+            r#"{"config":{"plugin.url":"https://real"}}"#,
+        ),
+    ]);
+    arguments.rehearsal.prepare(&znodes, &[])
+}
+
+fn marked_copy() -> Broker {
+    let copy = Broker::new();
+    copy.write("a/ottla-rehearsal", "");
+    copy.write("b/ottla-rehearsal", "");
+    copy
+}
+
+#[tokio::test]
+async fn a_rehearsal_knows_nothing_of_the_real_cluster() {
+    let copy = marked_copy();
+    rehearse(&copy).unwrap();
+
+    let path = copy.root.path().join("out/1.properties");
+    let config = ottla_offline::config::load(Some(&path), &[]).unwrap();
+    assert!(Preflight::run(&Arc::new(config)).await.refusals.is_empty());
+    assert!(
+        fs::read_to_string(&path)
+            .unwrap()
+            .contains("log.retention.ms=-1")
+    );
+
+    fs::remove_file(copy.root.path().join("kraft.properties")).unwrap();
+    for (path, bytes) in files(copy.root.path()) {
+        let text = String::from_utf8_lossy(&bytes);
+        for part in ["real:", "/real", "remote.storage.enable", "cluster.id=c\n"] {
+            assert!(!text.contains(part), "{part} in {}", path.display());
+        }
+    }
+}
+
+#[test]
+fn a_rehearsal_changes_no_directory_that_may_be_real() {
+    let changes: [fn(&Path) -> std::io::Result<()>; 4] = [
+        |root| fs::remove_file(root.join("b/ottla-rehearsal")),
+        |root| fs::hard_link(root.join("b/t-1/00000000000000000000.log"), root.join("x")),
+        |root| std::os::unix::fs::symlink(root.join("a/t-0"), root.join("b/u-0")),
+        |root| {
+            fs::write(
+                root.join("b/meta.properties"),
+                "version=0\nbroker.id=1\ncluster.id=x\n",
+            )
+        },
+    ];
+
+    for change in changes {
+        let copy = marked_copy();
+        let root = copy.root.path();
+        change(root).unwrap();
+        let before = [files(&root.join("a")), files(&root.join("b"))];
+
+        assert!(rehearse(&copy).is_err());
+        assert_eq!([files(&root.join("a")), files(&root.join("b"))], before);
+    }
 }

@@ -16,6 +16,8 @@ pub const FILE_NAME: &str = "meta.properties";
 /// The file in which `ottla zookeeper import` lists its changes. The import is complete when
 /// `meta.properties` has version 1.
 pub const IMPORT_JOURNAL: &str = "zookeeper-import.json";
+/// The file with which an operator marks a copy of a log directory for `ottla zookeeper rehearse`.
+pub const REHEARSAL_MARKER: &str = "ottla-rehearsal";
 
 /// Identity shared by all log directories of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

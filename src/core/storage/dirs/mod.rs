@@ -71,7 +71,7 @@ pub use inspection::Inspection;
 pub use load_all::{Assignment, LoadOptions};
 pub use lock::{DirLock, lock_holder};
 pub use meta_properties::{
-    ClusterIdentity, IMPORT_JOURNAL, MetaProperties, Owner, new_directory_id,
+    ClusterIdentity, IMPORT_JOURNAL, MetaProperties, Owner, REHEARSAL_MARKER, new_directory_id,
 };
 
 /// All log directories of a process and the logs in them, like Kafka's `LogManager` without its
