@@ -27,6 +27,7 @@ mod idempotence;
 mod invalid_records;
 mod librdkafka;
 mod links;
+mod log_files;
 mod metadata_damage;
 mod monitoring;
 mod moves;

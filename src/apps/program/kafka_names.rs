@@ -16,12 +16,13 @@ use super::{server_stop, write_errors};
 /// `kafka-storage` needs none, because its first argument is already the command.
 const COMMANDS: &[(&str, &[&str])] = &[
     ("kafka-dump-log", &["dump-log"]),
-    ("kafka-server-start", &["serve"]),
+    (SERVER_START, &["serve"]),
     (STORAGE, &[]),
 ];
 const STORAGE: &str = "kafka-storage";
 /// Commands of `kafka-storage`, which are also commands of Ottla.
 const STORAGE_COMMANDS: &[&str] = &["format", "info", "random-uuid", "--help", "-h"];
+const SERVER_START: &str = "kafka-server-start";
 const SERVER_STOP: &str = "kafka-server-stop";
 /// Tools that must leave their group when the reader of their output closes the pipe, so SIGPIPE
 /// must not end them.
@@ -55,7 +56,13 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
         return Called::Tool(ExitCode::FAILURE);
     }
 
-    if let Some(command) = expand_alias(tool, rest) {
+    if let Some(mut command) = expand_alias(tool, rest) {
+        // LOG_DIR is a common name, so it only has Kafka's meaning under the name of Kafka's
+        // script.
+        let log_dir = std::env::var("LOG_DIR").unwrap_or_default();
+        if tool == SERVER_START && !log_dir.is_empty() {
+            command.insert(2, format!("--log-files={log_dir}"));
+        }
         return Called::Command(command);
     }
     if tool == SERVER_STOP {

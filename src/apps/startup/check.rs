@@ -26,6 +26,7 @@ use ottla_storage::dirs::{MetaProperties, lock_holder, was_closed_cleanly};
 use tokio::runtime::Runtime;
 
 use super::directories::{ConfigSource, FormatPlan, plan_format};
+use super::log_files::{AUTHORIZER_LOG, SERVER_LOG};
 use super::serve::Serve;
 
 const CONNECT_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -126,6 +127,7 @@ impl Findings {
             Ok(runtime) => {
                 let source = arguments.source(&config, &container);
                 findings.add_node(&Arc::new(config), source, &runtime);
+                findings.add_log4j(arguments.file());
             }
             Err(error) => findings.problem(format!("failed to start threads: {error}")),
         }
@@ -215,6 +217,49 @@ impl Findings {
         }
         if let Some(note) = config.ignored_settings_note() {
             self.note(note);
+        }
+    }
+
+    /// Explains what replaces log4j, if the variables or a file beside `config` show that it is in
+    /// use.
+    fn add_log4j(&mut self, config: Option<&Path>) {
+        const FILES: [&str; 3] = ["log4j.properties", "log4j2.properties", "log4j2.yaml"];
+        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+
+        let has_file = |config: &Path| {
+            FILES
+                .iter()
+                .any(|name| config.with_file_name(name).exists())
+        };
+        let log_dir = variable("LOG_DIR");
+        if log_dir.is_none()
+            && variable("KAFKA_LOG4J_OPTS").is_none()
+            && !config.is_some_and(has_file)
+        {
+            return;
+        }
+
+        self.note(
+            "the log4j settings have no effect: Ottla logs to standard error, and OTTLA_LOG sets \
+             the levels",
+        );
+        let Some(directory) = log_dir else {
+            return self.note(
+                "Ottla writes server.log and kafka-authorizer.log only when it is started as \
+                 kafka-server-start with LOG_DIR, or with --log-files",
+            );
+        };
+
+        self.note(format!(
+            "when started as kafka-server-start, Ottla also writes server.log and \
+             kafka-authorizer.log to {directory} (LOG_DIR). It never deletes old files, even if \
+             log4j did"
+        ));
+        for name in ["", SERVER_LOG, AUTHORIZER_LOG] {
+            let path = Path::new(&directory).join(name);
+            if path.exists() && access(&path, AccessFlags::W_OK).is_err() {
+                self.note(format!("this user cannot write to {}", path.display()));
+            }
         }
     }
 

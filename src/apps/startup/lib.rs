@@ -9,6 +9,7 @@ pub mod container;
 mod directories;
 pub mod kubernetes;
 mod log4j;
+mod log_files;
 mod log_output;
 mod log_rate_limit;
 pub mod logging;
@@ -19,6 +20,7 @@ pub mod strimzi;
 mod systemd;
 
 pub use self::console::with_console;
+pub use self::log_files::SERVER_LOG;
 
 /// Exit code for invalid arguments, which clap also uses.
 pub const EXIT_INVALID_ARGUMENTS: u8 = 2;

@@ -1,5 +1,5 @@
-//! Writes log lines to standard error on a thread of their own, so that a log collector that hangs
-//! stops no request.
+//! Writes log lines to standard error or a file on a thread of their own, so that a log collector
+//! or a disk that hangs stops no request.
 //!
 //! A thread that logs normally waits until its line is written, so that a crash loses no line. If
 //! the output is slow, this degrades in two steps:
@@ -130,7 +130,7 @@ impl LogOutput {
                 let total = loggers::dropped_lines();
                 tracing::warn!(
                     total,
-                    "log lines were dropped, because standard error did not accept them"
+                    "log lines were dropped, because the output did not accept them"
                 );
             }
         }

@@ -8,6 +8,7 @@ use std::fmt::{self, Write as _};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
+use ottla_api::configs::loggers::AUTHORIZER_TARGET;
 use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
@@ -20,7 +21,6 @@ const WINDOW: Duration = Duration::from_secs(60);
 const EQUAL_LINES_MAX: u32 = 3;
 /// Maximum number of different lines to track. Further ones are always written.
 const REMEMBERED_MAX: usize = 1024;
-const AUTHORIZER: &str = "ottla_api::authorizer";
 
 /// Formats events with `F` and suppresses repeated ones.
 pub(super) struct RateLimited<F> {
@@ -51,7 +51,7 @@ where
     ) -> fmt::Result {
         // DEBUG and TRACE lines are never suppressed.
         let is_detail = *event.metadata().level() > Level::INFO;
-        if is_detail || event.metadata().target() == AUTHORIZER {
+        if is_detail || event.metadata().target() == AUTHORIZER_TARGET {
             return self.format.format_event(context, writer, event);
         }
 
@@ -76,6 +76,11 @@ fn with_count(line: &str, count: u32) -> String {
         && let Some(json) = line.strip_suffix('}')
     {
         format!("{json},\"held_back\":{count}}}")
+    } else if line.starts_with('[')
+        && let Some((message, logger)) = line.rsplit_once(" (")
+    {
+        // In Apache Kafka's layout, the logger ends the line.
+        format!("{message} held_back={count} ({logger}")
     } else {
         format!("{line} held_back={count}")
     }
@@ -212,7 +217,7 @@ mod tests {
             for round in 0..10 {
                 tracing::warn!(topic = "a", "it cannot be created");
                 tracing::warn!(topic = "b", round, "it cannot be created");
-                tracing::info!(target: AUTHORIZER, "authorization");
+                tracing::info!(target: AUTHORIZER_TARGET, "authorization");
             }
         });
 

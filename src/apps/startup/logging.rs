@@ -1,4 +1,4 @@
-//! Logging to standard error: filter and format.
+//! Logging to standard error, and optionally to files (`log_files`): filter and format.
 //!
 //! `OTTLA_LOG` or else `RUST_LOG` contains the filter, in the usual syntax
 //! (`info,ottla_net=debug`). The levels can be changed at runtime with IncrementalAlterConfigs on a
@@ -8,7 +8,8 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::panic::{self, PanicHookInfo};
-use std::sync::{Arc, LazyLock};
+use std::path::Path;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::{fmt, thread};
 
 use clap::ValueEnum;
@@ -24,6 +25,7 @@ use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry};
 
+use super::log_files::{KafkaLayout, LogFiles};
 use super::log_output::{EventWriter, LogOutput};
 use super::log_rate_limit::RateLimited;
 
@@ -31,12 +33,21 @@ use super::log_rate_limit::RateLimited;
 static OUTPUT: LazyLock<Option<Arc<LogOutput>>> =
     LazyLock::new(|| LogOutput::start(io::stderr()).ok());
 
+/// Empty unless the node has a directory for log files.
+static FILES: OnceLock<LogFiles> = OnceLock::new();
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
     #[default]
     Text,
     /// One JSON object per line.
     Json,
+}
+
+/// Makes the node also write `server.log` and `kafka-authorizer.log`. Call this before [`init`].
+pub fn open_files(directory: &Path) -> anyhow::Result<()> {
+    let _ = FILES.set(LogFiles::open(directory)?);
+    Ok(())
 }
 
 /// Initializes logging for the process of a node, including its panic messages. Call once.
@@ -62,8 +73,11 @@ pub fn init_at_level(format: LogFormat, level: &str) {
         None => format_layer(format, uses_colors(), io::stderr),
     };
 
+    let mut layers = vec![layer];
+    layers.extend(FILES.get().cloned().map(file_layer));
+
     // A second call, for example in tests, keeps the first configuration.
-    let subscriber = tracing_subscriber::registry().with(layer.with_filter(filter));
+    let subscriber = tracing_subscriber::registry().with(layers.with_filter(filter));
     if subscriber.try_init().is_ok() {
         // IncrementalAlterConfigs changes the levels through this callback.
         loggers::install(&directives, move |directives| {
@@ -72,8 +86,13 @@ pub fn init_at_level(format: LogFormat, level: &str) {
     }
 }
 
-/// Like `eprintln!`, but blocks only briefly if standard error is stalled.
+/// Like `eprintln!`, but blocks only briefly if standard error is stalled. The text is also an
+/// error in `server.log`.
 pub fn print_line(text: &str) {
+    if let Some(files) = FILES.get() {
+        files.print_error(text);
+    }
+
     match &*OUTPUT {
         Some(output) => output.print(format!("{text}\n").into_bytes()),
         None => _ = writeln!(io::stderr(), "{text}"),
@@ -84,6 +103,9 @@ pub fn print_line(text: &str) {
 pub fn flush() {
     if let Some(output) = &*OUTPUT {
         output.flush();
+    }
+    if let Some(files) = FILES.get() {
+        files.flush();
     }
 }
 
@@ -124,6 +146,15 @@ fn format_layer<W: io::Write + 'static>(
             .map_event_format(RateLimited::new)
             .boxed(),
     }
+}
+
+fn file_layer(files: LogFiles) -> Box<dyn Layer<Registry> + Send + Sync> {
+    tracing_subscriber::fmt::layer()
+        .with_writer(files)
+        .with_ansi(false)
+        .fmt_fields(EscapedFields)
+        .event_format(RateLimited::new(KafkaLayout))
+        .boxed()
 }
 
 /// Formats the message and the fields of an event as a single line, so that a client cannot forge

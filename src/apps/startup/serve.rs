@@ -68,6 +68,10 @@ pub struct Serve {
     /// Format of the log lines on standard error.
     #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
+    /// Also write the log to server.log and kafka-authorizer.log in this directory, with a new file
+    /// each hour. Under the name kafka-server-start, the default is the variable LOG_DIR.
+    #[arg(long, value_name = "DIR", overrides_with = "log_files")]
+    log_files: Option<PathBuf>,
 }
 
 impl Serve {
@@ -159,7 +163,13 @@ impl Serve {
 }
 
 pub fn run(arguments: &Serve) -> ExitCode {
+    let opened = arguments.log_files.as_deref().map(logging::open_files);
     run_with(arguments.log_format, || {
+        // As with log4j, the node starts without its log files.
+        if let Some(Err(error)) = opened {
+            error!("{error:#}");
+        }
+
         let container = arguments.container();
         container.log_ignored_variables();
 

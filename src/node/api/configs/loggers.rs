@@ -26,6 +26,9 @@ pub const ROOT: &str = "root";
 /// Target of the console's audit lines. No log level turns them off.
 pub const AUDIT_TARGET: &str = "ottla_console::audit";
 
+/// Target of the allowed and denied operations, like Kafka's `kafka.authorizer.logger`.
+pub const AUTHORIZER_TARGET: &str = "ottla_api::authorizer";
+
 /// Log levels of Kafka.
 pub const LEVELS: &[&str] = &["DEBUG", "ERROR", "FATAL", "INFO", "TRACE", "WARN"];
 

@@ -768,7 +768,7 @@ families! {
         "1 if this scrape lacks the metrics of groups, because a coordinator has not responded.";
     DROPPED_LOG_LINES Counter []
         "ottla_log_lines_dropped_total"
-        "Log lines that standard error did not accept.";
+        "Log lines that the output did not accept.";
     BUILD Gauge ["version"]
         "ottla_build_info"
         "Version of Ottla; always 1.";
