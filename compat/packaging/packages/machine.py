@@ -1,5 +1,5 @@
-"""A clean Debian in a container of systemd-nspawn, without network access. Changes to its files are
-discarded at the end.
+"""A clean Debian in a container of systemd-nspawn, without network access. By default, changes to
+its files are discarded at the end.
 """
 
 import os
@@ -116,22 +116,24 @@ class Machine:
 
 
 @contextmanager
-def machine(ctx, packages, boot=False):
+def machine(ctx, packages, boot=False, disk=None, shared=()):
     """Starts a container with the directory `packages` at /packages. With `boot`, its first process
-    is systemd.
+    is systemd. With the root directory `disk`, changes are kept. The paths in `shared` are those of
+    the host, read-only.
     """
     expect(os.geteuid() == 0, "systemd-nspawn requires root")
     install_if_missing("systemd-container", lambda: shutil.which("systemd-nspawn"))
     need("systemd-nspawn", "nsenter", "pgrep")
 
-    root = root_directory(ctx, with_systemd=boot)
+    root = disk or root_directory(ctx, with_systemd=boot)
     log = ctx.work_dir / "machine.log"
     command = [
         "systemd-nspawn",
         f"--directory={root}",
         f"--machine={ctx.unique('ottla')}",
         f"--bind-ro={packages}:/packages",
-        "--volatile=overlay",
+        *(f"--bind-ro={path}" for path in shared),
+        *([] if disk else ["--volatile=overlay"]),
         "--private-network",
         "--register=no",
         "--keep-unit",
