@@ -5,7 +5,7 @@
 //! belongs to a *profile*, and from `-X`. The file and the bootstrap brokers can be selected on the
 //! command line or by environment variables. The command line takes precedence.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -91,6 +91,27 @@ impl Connection {
             &self.settings,
             &environment,
         )?)
+    }
+
+    /// Returns the options with which a child process connects in the same way. It must inherit the
+    /// environment.
+    pub fn to_arguments(&self) -> Vec<OsString> {
+        let mut arguments = Vec::new();
+        let mut add = |option: &str, value: &OsStr| arguments.extend([option.into(), value.into()]);
+
+        if let Argument::CommandLine(brokers) = self.brokers_argument() {
+            add("--brokers", brokers.as_ref());
+        }
+        if let Argument::CommandLine(profile) = self.profile_argument() {
+            add("--profile", profile.as_ref());
+        }
+        if let Argument::CommandLine(file) = self.config_argument() {
+            add("--config", file.as_ref());
+        }
+        for (key, value) in &self.settings {
+            add("--set", format!("{key}={value}").as_ref());
+        }
+        arguments
     }
 
     /// Fails for `--config key=value`. Kafka's tools use it for topic configs, but here `--config`

@@ -18,8 +18,8 @@ const GROUPS: &[(&str, &[&str])] = &[
     (
         "Operate a cluster",
         &[
-            "cluster", "broker", "canary", "balance", "reassign", "log-dirs", "tier", "scrub", "repair",
-            "bench",
+            "cluster", "broker", "canary", "balance", "reassign", "log-dirs", "tier", "scrub",
+            "repair", "bench",
         ],
     ),
     ("Access and quotas", &["acl", "user", "token", "quota"]),
@@ -36,7 +36,14 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "This program",
-        &["install-tools", "completion", "man", "version", "help"],
+        &[
+            "debug",
+            "install-tools",
+            "completion",
+            "man",
+            "version",
+            "help",
+        ],
     ),
 ];
 

@@ -5,6 +5,7 @@
 //! client.
 
 mod completion;
+mod debug_bundle;
 mod guesses;
 mod helm_hook;
 mod help;
@@ -27,8 +28,8 @@ use ottla_offline::{dump_log, format, info, repair_metadata};
 use ottla_startup::{EXIT_INVALID_ARGUMENTS, check, kubernetes, ready, serve, strimzi};
 
 /// Error message for `-daemon`, an option of `kafka-server-start.sh`.
-const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use the systemd \
-                         unit in docs/operating/migration.md, or: nohup ottla server.properties > \
+const NO_DAEMON: &str = "-daemon is not supported: Ottla runs in the foreground. Use systemd as \
+                         in docs/operating/migration.md, or: nohup ottla server.properties > \
                          ottla.log 2>&1 &";
 
 /// Parses the arguments, runs the command, and returns the exit code.
@@ -71,6 +72,7 @@ fn run(command: Command) -> ExitCode {
         Command::DumpLog(arguments) => dump_log::run(&arguments),
         Command::Check(arguments) => check::run(&arguments),
         Command::Zookeeper(command) => command.run(),
+        Command::Debug(command) => debug_bundle::run(&command),
         Command::Ready(arguments) => ready::run(&arguments),
         Command::Demo(arguments) => ottla_demo::run(&arguments),
         Command::TestCluster(arguments) => test_cluster::run(&arguments),
@@ -243,9 +245,12 @@ enum Command {
     DumpLog(dump_log::DumpLog),
     /// Check whether a node would start, and whether a running one can be reached.
     Check(check::Check),
-    /// Convert a cluster that uses ZooKeeper to KRaft: check, export and import.
+    /// Convert a cluster that uses ZooKeeper to KRaft: check, rehearse, export and import.
     #[command(subcommand, after_help = ottla_zookeeper::EXAMPLES)]
     Zookeeper(ottla_zookeeper::Command),
+    /// Collect the state of a cluster and of a node for a bug report.
+    #[command(subcommand)]
+    Debug(debug_bundle::Debug),
     /// Check whether the broker on this machine, or another one, responds to clients.
     Ready(ready::Ready),
     /// Run a temporary cluster with fault injection for a test suite, until standard input closes.

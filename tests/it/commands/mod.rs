@@ -3,6 +3,7 @@
 
 mod administration;
 mod balancing;
+mod bundle;
 mod canary;
 mod epoch_reset;
 mod expressions;
