@@ -62,6 +62,31 @@ fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
 }
 
 #[test]
+fn followers_report_the_partition_metrics_of_kafka() {
+    let at = free_address();
+    let leader = controller_with(&at, "broker,controller", &[HERE]);
+    let follower = join_with(&at, "2", &[HERE]);
+    let topic = create_with(&mut leader.client(), "t", &[1, 2], 2);
+    wait_until_led(&[&leader, &follower], &topic, 1, &[1, 2]);
+
+    let samples = [metrics(&leader), metrics(&follower)];
+    for (name, on_leader, on_follower) in [
+        ("cluster_partition_replicascount", 2.0, Some(0.0)),
+        ("cluster_partition_insyncreplicascount", 2.0, Some(0.0)),
+        ("cluster_partition_underreplicated", 0.0, Some(0.0)),
+        ("cluster_partition_underminisr", 0.0, Some(0.0)),
+        ("cluster_partition_atminisr", 1.0, Some(0.0)),
+        ("cluster_partition_laststableoffsetlag", 0.0, Some(0.0)),
+        ("topic_partition_current_offset", 0.0, None),
+        ("topic_partition_replicas", 2.0, None),
+    ] {
+        let series = format!(r#"kafka_{name}{{topic="t",partition="0"}}"#);
+        let values = samples.each_ref().map(|node| node.get(&series).copied());
+        assert_eq!(values, [Some(on_leader), on_follower], "{name}");
+    }
+}
+
+#[test]
 fn the_requests_of_nodes_count_as_exempt_time() {
     let node = Node::start_with(&[HERE, ("quota.window.size.seconds", "60")]);
     let mut client = node.client();

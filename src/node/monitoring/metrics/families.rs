@@ -402,11 +402,10 @@ families! {
         "kafka.log:type=LogCleaner,name=DeadThreadCount"
         "Log cleaner threads that have failed.";
 
-    // Partitions led by this node
+    // Partitions with a replica on this node
     REPLICAS_COUNT Gauge ["topic" "partition"]
         "kafka.cluster:type=Partition,name=ReplicasCount"
-        "Replicas of a partition. This and the next five families contain the partitions led by \
-         this node.";
+        "Replicas of a partition. In this and the next four families, followers report 0.";
     ISR_COUNT Gauge ["topic" "partition"]
         "kafka.cluster:type=Partition,name=InSyncReplicasCount"
         "In-sync replicas of a partition.";
@@ -422,7 +421,7 @@ families! {
     STABLE_LAG Gauge ["topic" "partition"]
         "kafka.cluster:type=Partition,name=LastStableOffsetLag"
         "Offsets between the last stable offset and the high watermark, held back by open \
-         transactions.";
+         transactions. Each replica reports the value of its own log.";
 
     // Brokers and topics, with the names of kafka-exporter
     BROKERS Gauge []

@@ -127,6 +127,7 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
         .map(|row| (row.index.to_string(), row))
         .collect();
     logs(page, &rows);
+    replicas(page, &rows);
     leaders(page, &rows);
     followers(page, &rows);
 
@@ -265,26 +266,42 @@ fn logs(page: &mut Page<'_>, rows: &[Row]) {
     each(page, &LOG_SEGMENTS, rows.iter(), |row| row.segments);
 }
 
-fn leaders(page: &mut Page<'_>, rows: &[Row]) {
-    let led = || rows.iter().filter(|(_, row)| row.is_leader);
+/// Writes the metrics of Kafka's Partition class. As in Kafka, each online replica has a series,
+/// because some alerts count the series to find the number of replicas.
+fn replicas(page: &mut Page<'_>, rows: &[Row]) {
+    let online = || rows.iter().filter(|(_, row)| !row.is_offline);
 
-    each(page, &REPLICAS_COUNT, led(), |row| row.replica_count());
-    each(page, &ISR_COUNT, led(), |row| row.isr_count());
-    each(page, &PARTITION_UNDER_REPLICATED, led(), |row| {
-        u8::from(row.is_under_replicated())
-    });
-    each(page, &PARTITION_UNDER_MIN_ISR, led(), |row| {
-        u8::from(row.is_under_min_isr())
-    });
-    each(page, &PARTITION_AT_MIN_ISR, led(), |row| {
-        u8::from(row.is_at_min_isr())
-    });
+    // Followers report 0, so a sum over the brokers is the value of the leader.
+    type Value = fn(&PartitionMetrics) -> usize;
+    let families: [(&'static Family, Value); 5] = [
+        (&REPLICAS_COUNT, PartitionMetrics::replica_count),
+        (&ISR_COUNT, PartitionMetrics::isr_count),
+        (&PARTITION_UNDER_REPLICATED, |row| {
+            usize::from(row.is_under_replicated())
+        }),
+        (&PARTITION_UNDER_MIN_ISR, |row| {
+            usize::from(row.is_under_min_isr())
+        }),
+        (&PARTITION_AT_MIN_ISR, |row| {
+            usize::from(row.is_at_min_isr())
+        }),
+    ];
+    for (family, value) in families {
+        let leader_value = |row: &PartitionMetrics| if row.is_leader { value(row) } else { 0 };
+        each(page, family, online(), leader_value);
+    }
 
     // The two offsets are read one after the other, so the last stable offset may have passed the
     // high watermark that was read first.
-    each(page, &STABLE_LAG, led(), |row| {
+    each(page, &STABLE_LAG, online(), |row| {
         (row.high_watermark - row.last_stable).max(0)
     });
+}
+
+/// Writes the offsets under the names of kafka-exporter, which has one series for each partition.
+fn leaders(page: &mut Page<'_>, rows: &[Row]) {
+    let led = || rows.iter().filter(|(_, row)| row.is_leader);
+
     each(page, &TOPIC_CURRENT, led(), |row| row.high_watermark);
     each(page, &TOPIC_OLDEST, led(), |row| row.log_start);
 }
