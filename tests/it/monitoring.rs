@@ -209,6 +209,10 @@ fn throttled_requests_are_counted() {
     let seconds = samples[r#"ottla_throttle_time_seconds_total{request="Produce"}"#];
     assert_eq!(seconds, f64::from(throttle_ms) / 1000.0);
 
+    // The first Produce request is always timed.
+    let series = r#"kafka_network_requestmetrics_throttletimems_sum{request="Produce"}"#;
+    assert!((samples[series] / f64::from(throttle_ms) - 1.0).abs() < 0.1);
+
     let of_quota =
         |name| samples[&format!(r#"kafka_server_produce_{name}{{user="ANONYMOUS",client_id=""}}"#)];
     assert!(of_quota("byte_rate") > 0.0);
@@ -290,6 +294,57 @@ fn invalid_records_are_counted_by_reason() {
     ]
     .map(|reason| samples[&format!("kafka_server_brokertopicmetrics_{reason}records_total")]);
     assert_eq!(counts, [2.0, 1.0, 1.0]);
+}
+
+#[test]
+fn oversized_batches_count_as_rejected_bytes() {
+    let node = Node::start_with(&[HERE, ("message.max.bytes", "1000")]);
+    let mut client = node.client();
+    let topic = create_topic(&mut client, "t");
+
+    let oversized = batch(&[&"v".repeat(2000)]);
+    let wrong_offsets = changed_batch(|header| header.last_offset_delta = 7);
+    for records in [oversized.clone(), wrong_offsets, batch(&["a"])] {
+        client.call(12, &produce_request(&topic, 12, 1, records));
+    }
+
+    let series = r#"kafka_server_brokertopicmetrics_bytesrejected_total{topic="t"}"#;
+    assert_eq!(metrics(&node)[series], oversized.len() as f64);
+}
+
+#[test]
+fn a_node_reports_its_version_and_its_election() {
+    let node = Node::start_with(&[HERE]);
+    let samples = metrics(&node);
+
+    let version = concat!("ottla-", env!("CARGO_PKG_VERSION"));
+    for series in [
+        format!(r#"kafka_server_app_info{{version="{version}"}}"#),
+        format!(r#"kafka_server_app_info_version{{id="1",version="{version}"}}"#),
+        "kafka_controller_kafkacontroller_newactivecontrollerscount".to_owned(),
+    ] {
+        assert_eq!(samples.get(&series), Some(&1.0), "{series}");
+    }
+}
+
+#[test]
+fn snapshots_and_cleaner_scans_reset_their_ages() {
+    let node = Node::start_with(&[
+        HERE,
+        ("metadata.log.max.snapshot.interval.ms", "500"),
+        ("log.cleaner.backoff.ms", "500"),
+    ]);
+
+    for series in [
+        "kafka_server_snapshotemitter_latestsnapshotgeneratedagems",
+        "kafka_log_logcleanermanager_time_since_last_run_ms",
+    ] {
+        let mut previous_ms = 0.0;
+        until(series, || {
+            let age_ms = metrics(&node)[series];
+            age_ms < std::mem::replace(&mut previous_ms, age_ms)
+        });
+    }
 }
 
 #[test]

@@ -92,7 +92,9 @@ def compare(judge, ottla, files):
     problems = {"unknown attributes": masked[0] - masked[1]}
     shared = defaultdict(list)
     for name, attribute in ours & theirs:
-        shared[name].append(attribute)
+        # Rules copy the version into a label, and Ottla has its own version.
+        if "type=app-info" not in name:
+            shared[name].append(attribute)
     for file, *pages in zip(
         files,
         judge.scrape(ottla.version, files),

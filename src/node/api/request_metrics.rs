@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::ApiKey;
 use ottla_base::per_core::{PerCore, cores};
+use ottla_wire::Next;
 use ottla_wire::service::ConnectionInfo;
 
 use super::ctx::NodeRef;
@@ -74,10 +75,12 @@ pub enum Quantity {
     LocalTime,
     /// Time that the request waits for replicas, records or other group members.
     RemoteTime,
+    /// Time for which the client is throttled after the response. It is not part of the total time.
+    ThrottleTime,
     RequestBytes,
 }
 
-const QUANTITY_COUNT: usize = 4;
+const QUANTITY_COUNT: usize = 5;
 
 /// The request metrics of a node.
 pub struct RequestMetrics {
@@ -200,6 +203,7 @@ impl RequestMetrics {
         name_index: usize,
         local: Duration,
         remote: Duration,
+        throttle_ms: u64,
         request_bytes: usize,
     ) {
         let histograms = self.histograms[name_index].get_or_init(Box::default);
@@ -211,6 +215,7 @@ impl RequestMetrics {
             (Quantity::TotalTime, local_us + remote_us),
             (Quantity::LocalTime, local_us),
             (Quantity::RemoteTime, remote_us),
+            (Quantity::ThrottleTime, throttle_ms.saturating_mul(1000)),
             (Quantity::RequestBytes, request_bytes as u64),
         ] {
             histograms[quantity as usize].record(value, since_start);
@@ -285,11 +290,16 @@ pub(super) fn record_when_ready(
 
     response.map(move |response| {
         let remote = started.elapsed().saturating_sub(local);
+        let throttle_ms = match response.then {
+            Next::Mute(throttle_ms) => throttle_ms,
+            Next::Continue | Next::Close(_) => 0,
+        };
+
         node.meters
-            .record_sample(row.key as usize, local, remote, request_bytes);
+            .record_sample(row.key as usize, local, remote, throttle_ms, request_bytes);
         if let Some(index) = fetch_name_index {
             node.meters
-                .record_sample(index, local, remote, request_bytes);
+                .record_sample(index, local, remote, throttle_ms, request_bytes);
         }
         if let Some(counters) = producer_counters {
             counters.record_produce_time((local + remote).as_micros() as u64);
@@ -358,7 +368,8 @@ mod tests {
     #[test]
     fn a_request_that_waits_has_two_parts() {
         let meters = RequestMetrics::default();
-        meters.record_sample(0, Duration::from_millis(2), Duration::from_millis(30), 500);
+        let [local, remote] = [2, 30].map(Duration::from_millis);
+        meters.record_sample(0, local, remote, 100, 500);
 
         let near = |quantity, value: f64| {
             let quantiles = meters.distributions(quantity, &[0.5]);
@@ -375,6 +386,7 @@ mod tests {
         near(Quantity::TotalTime, 32_000.0);
         near(Quantity::LocalTime, 2000.0);
         near(Quantity::RemoteTime, 30_000.0);
+        near(Quantity::ThrottleTime, 100_000.0);
         near(Quantity::RequestBytes, 500.0);
     }
 }

@@ -454,7 +454,8 @@ impl Produce {
                 Err(error) => {
                     let mut failure = validation_failure(error, partition.log().log_start_offset());
                     failure.limit_record_errors(&mut self.record_errors_left);
-                    partition.traffic().refused(failure.code);
+                    let batch_bytes = pending.batch.len();
+                    partition.traffic().refused(batch_bytes, failure.code);
                     State::Failed(failure)
                 }
             };

@@ -626,6 +626,9 @@ impl QuorumMember {
         } = self.quorum.partition_response(ErrorCode::None);
 
         self.update_recent_leaders(epoch, leader_id);
+        if leader_id.is_some() {
+            self.metadata.log.meters.leader_known(epoch);
+        }
 
         // The broker of this node may also connect over the network, so the address is needed even
         // if this node is the leader.

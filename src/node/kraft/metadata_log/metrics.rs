@@ -23,6 +23,10 @@ pub struct RaftMetrics {
     pub applied_timestamp_ms: i64,
     /// Operations whose records could not be applied, and snapshots that could not be written.
     pub errors: u64,
+    /// Epochs whose leader this node has learned. Only controllers count them.
+    pub elections: u64,
+    /// Time since this process has generated a snapshot, or since it has opened the log.
+    pub snapshot_age_ms: i64,
     /// Requests for votes and for the log that this node has sent.
     pub traffic: Traffic,
 }
@@ -43,6 +47,11 @@ struct Rates {
     commits: WindowedRate,
     commit_ms: WindowedRate,
     errors: u64,
+    elections: u64,
+    /// The latest epoch that `elections` includes.
+    counted_epoch: Option<i32>,
+    /// Time of the latest snapshot, in milliseconds since [`RaftMeters::started`].
+    snapshot_ms: i64,
     applied_timestamp_ms: i64,
     /// End offset and append time of each batch, oldest first.
     uncommitted: VecDeque<(i64, Instant)>,
@@ -93,6 +102,19 @@ impl RaftMeters {
         self.rates.lock().errors += 1;
     }
 
+    /// Records that the leader of `epoch` is known. Each epoch counts once.
+    pub fn leader_known(&self, epoch: i32) {
+        let mut rates = self.rates.lock();
+        if rates.counted_epoch.is_none_or(|counted| counted < epoch) {
+            rates.counted_epoch = Some(epoch);
+            rates.elections += 1;
+        }
+    }
+
+    pub fn snapshot_written(&self) {
+        self.rates.lock().snapshot_ms = self.now_ms();
+    }
+
     pub fn read(&self) -> RaftMetrics {
         let mut rates = self.rates.lock();
         let now_ms = self.now_ms();
@@ -104,6 +126,8 @@ impl RaftMeters {
             commit_latency_ms: per_second(&mut rates.commit_ms) / per_second(&mut rates.commits),
             applied_timestamp_ms: rates.applied_timestamp_ms,
             errors: rates.errors,
+            elections: rates.elections,
+            snapshot_age_ms: now_ms - rates.snapshot_ms,
             traffic: self.traffic.read(),
         }
     }
@@ -120,4 +144,18 @@ impl RaftMeters {
 /// Returns Kafka's default of two windows of 30 seconds.
 fn windows() -> Windows {
     Windows::new(2, 30)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_epoch_counts_as_one_election() {
+        let meters = RaftMeters::new();
+        for epoch in [1, 1, 4, 4] {
+            meters.leader_known(epoch);
+        }
+        assert_eq!(meters.read().elections, 2);
+    }
 }

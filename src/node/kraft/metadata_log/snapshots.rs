@@ -299,7 +299,10 @@ pub(super) fn head(image: &Image, last_timestamp_ms: i64, now_ms: i64) -> Head {
 fn write(image: &Image, path: &Path, head: &Head, meters: &RaftMeters) -> bool {
     let written = snapshot_file::write(path, head, image.records());
     match &written {
-        Ok(()) => info!(path = %path.display(), "metadata snapshot written"),
+        Ok(()) => {
+            info!(path = %path.display(), "metadata snapshot written");
+            meters.snapshot_written();
+        }
         Err(error) => {
             warn!(%error, "failed to write metadata snapshot");
             meters.failed();

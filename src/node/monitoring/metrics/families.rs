@@ -71,6 +71,9 @@ families! {
     BYTES_OUT Meter ["topic"]
         "kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec"
         "Bytes of batches sent to consumers.";
+    BYTES_REJECTED Meter ["topic"]
+        "kafka.server:type=BrokerTopicMetrics,name=BytesRejectedPerSec"
+        "Bytes of produced batches that were rejected with MESSAGE_TOO_LARGE.";
     PRODUCE_REQUESTS Meter ["topic"]
         "kafka.server:type=BrokerTopicMetrics,name=TotalProduceRequestsPerSec"
         "Produced batches. Each partition of a request counts.";
@@ -140,6 +143,10 @@ families! {
     FOLLOWER_LAG_MAX Gauge ["clientId=Replica"]
         "kafka.server:type=ReplicaFetcherManager,name=MaxLag"
         "Highest lag of a follower on this node, in offsets.";
+    FAILED_FOLLOWERS Gauge ["clientId=Replica"]
+        "kafka.server:type=ReplicaFetcherManager,name=FailedPartitionsCount"
+        "Followers on this node that cannot write, have failed to apply their last Fetch response, \
+         or repeat a step without progress.";
     FOLLOWER_LAG Gauge ["clientId" "topic" "partition"]
         "kafka.server:type=FetcherLagMetrics,name=ConsumerLag"
         "Offsets between the log end of a follower and the high watermark that it has received \
@@ -168,6 +175,9 @@ families! {
         "kafka.controller:type=KafkaController,name=ActiveControllerCount"
         "1 on the active controller, 0 on others. Only controllers serve the families \
          kafka_controller.";
+    NEW_ACTIVE_CONTROLLERS Gauge []
+        "kafka.controller:type=KafkaController,name=NewActiveControllersCount"
+        "Elections of an active controller that this node has seen since its start.";
     OFFLINE_PARTITIONS Gauge []
         "kafka.controller:type=KafkaController,name=OfflinePartitionsCount"
         "Partitions of the cluster without a leader.";
@@ -214,6 +224,13 @@ families! {
     BROKER_METADATA_ERRORS Gauge []
         "kafka.server:type=broker-metadata-metrics/metadata-load-error-count"
         "Metadata errors that do not stop the node, such as snapshots that could not be written.";
+    BROKER_APPLY_ERRORS Gauge []
+        "kafka.server:type=broker-metadata-metrics/metadata-apply-error-count"
+        "Failures to create a replica, change its role or delete its log after a metadata change. \
+         Failed retries do not count.";
+    SNAPSHOT_AGE Gauge []
+        "kafka.server:type=SnapshotEmitter,name=LatestSnapshotGeneratedAgeMs"
+        "Milliseconds since this node has generated a metadata snapshot, or since its start.";
     CONTROLLER_ID Gauge []
         "kafka.server:type=MetadataLoader,name=CurrentControllerId"
         "Node id of the active controller, -1 if none is known.";
@@ -282,6 +299,10 @@ families! {
     REQUEST_REMOTE_TIMES Histogram ["request"]
         "kafka.network:type=RequestMetrics,name=RemoteTimeMs"
         "Milliseconds that a request waits for replicas, records, disks or other group members.";
+    REQUEST_THROTTLE_TIMES Histogram ["request"]
+        "kafka.network:type=RequestMetrics,name=ThrottleTimeMs"
+        "Milliseconds for which the client is throttled after a measured request; 0 within its \
+         quotas.";
     REQUEST_BYTES Histogram ["request"]
         "kafka.network:type=RequestMetrics,name=RequestBytes"
         "Size of the measured requests.";
@@ -308,6 +329,12 @@ families! {
     CLUSTER_ID Text []
         "kafka.server:type=KafkaServer,name=ClusterId"
         "Id of the cluster.";
+    APP_VERSION Text []
+        "kafka.server:type=app-info/version"
+        "Version of Ottla with the prefix `ottla-`, which distinguishes it from Apache Kafka.";
+    APP_VERSION_BY_ID Text ["id"]
+        "kafka.server:type=app-info/Version"
+        "The same version, with the node id. Kafka has both MBeans.";
     DISK_READ Gauge []
         "kafka.server:type=KafkaServer,name=linux-disk-read-bytes"
         "Bytes read from disks by the process.";
@@ -381,7 +408,7 @@ families! {
     // Log cleaner
     CLEANER_DIRTY Gauge []
         "kafka.log:type=LogCleanerManager,name=max-dirty-percent"
-        "Highest share of uncompacted data among all logs. This and the next six families are \
+        "Highest share of uncompacted data among all logs. This and the next seven families are \
          served while the log cleaner runs.";
     CLEANER_UNCLEANABLE Gauge ["logDirectory"]
         "kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count"
@@ -389,6 +416,9 @@ families! {
     CLEANER_UNCLEANABLE_BYTES Gauge ["logDirectory"]
         "kafka.log:type=LogCleanerManager,name=uncleanable-bytes"
         "Uncompacted bytes in partitions excluded from compaction.";
+    CLEANER_LAST_RUN Gauge []
+        "kafka.log:type=LogCleanerManager,name=time-since-last-run-ms"
+        "Milliseconds since the log cleaner last searched for a log to compact.";
     CLEANER_RECOPIED Gauge []
         "kafka.log:type=LogCleaner,name=cleaner-recopy-percent"
         "Bytes written in percent of bytes read, in the last compactions.";

@@ -139,8 +139,7 @@ impl<'a> Page<'a> {
 
     /// Writes a family of the kind [`Kind::Text`].
     pub fn text(&mut self, family: &'static Family, value: &str) {
-        let mut samples = self.family(family);
-        samples.write_attributes(&[], [(samples.attribute, Value::Text(value))]);
+        self.family(family).text(&[], value);
     }
 
     /// Adds a sample with this name to its metric. The metric is created if it is new.
@@ -211,6 +210,11 @@ impl Samples<'_, '_> {
             Kind::Total => self.write_total(labels, value),
             _ => self.write_numbers(labels, [(self.attribute, value)]),
         }
+    }
+
+    /// Writes a sample of the kind [`Kind::Text`].
+    pub fn text(&mut self, labels: &[&str], value: &str) {
+        self.write_attributes(labels, [(self.attribute, Value::Text(value))]);
     }
 
     /// Writes the count of a meter, and its rates in multiples of `unit` per second.

@@ -34,6 +34,8 @@ pub struct PartitionMetrics {
     pub last_stable: i64,
     /// Offsets by which the log end is behind the high watermark last received from the leader.
     pub follower_lag: i64,
+    /// See [`Partition::has_replication_failure`].
+    pub has_replication_failure: bool,
     pub min_isr: usize,
     /// State in the metadata, or `None` if the metadata no longer contains the partition.
     pub state: Option<Arc<State>>,
@@ -73,6 +75,7 @@ impl PartitionMetrics {
             high_watermark: log.high_watermark(),
             last_stable: log.last_stable_offset(),
             follower_lag: partition.traffic().follower_lag(log.log_end_offset()),
+            has_replication_failure: partition.has_replication_failure(),
             min_isr: usize::try_from(log.config().min_insync_replicas).unwrap_or(0),
             state: state.cloned(),
             traffic: partition.traffic_counts(),
@@ -182,10 +185,11 @@ fn traffic(page: &mut Page<'_>, partitions: &[PartitionMetrics], deleted: Traffi
     }
 
     type Count = fn(&TrafficCounts) -> u64;
-    let families: [(&'static Family, Count); 7] = [
+    let families: [(&'static Family, Count); 8] = [
         (&MESSAGES_IN, |counts| counts.messages_in),
         (&BYTES_IN, |counts| counts.bytes_in),
         (&BYTES_OUT, |counts| counts.bytes_out),
+        (&BYTES_REJECTED, |counts| counts.bytes_rejected),
         (&PRODUCE_REQUESTS, |counts| counts.produce_requests),
         (&PRODUCE_FAILURES, |counts| counts.failed_produce_requests),
         (&FETCH_REQUESTS, |counts| counts.fetch_requests),
@@ -309,6 +313,7 @@ fn leaders(page: &mut Page<'_>, rows: &[Row]) {
 fn followers(page: &mut Page<'_>, rows: &[Row]) {
     let mut samples = page.family(&FOLLOWER_LAG);
     let mut lag_max = 0;
+    let mut failed: usize = 0;
     for (index, row) in rows {
         let Some(state) = &row.state else {
             continue;
@@ -322,9 +327,11 @@ fn followers(page: &mut Page<'_>, rows: &[Row]) {
         let client_id = format!("ReplicaFetcherThread-0-{}", state.leader);
         samples.with(&[&client_id, &row.topic, index], row.follower_lag);
         lag_max = lag_max.max(row.follower_lag);
+        failed += usize::from(row.has_replication_failure);
     }
 
     page.one(&FOLLOWER_LAG_MAX, lag_max);
+    page.one(&FAILED_FOLLOWERS, failed);
 }
 
 fn purgatories(page: &mut Page<'_>, node: &Node) {

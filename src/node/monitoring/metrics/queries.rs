@@ -316,14 +316,10 @@ pub(super) fn example_page(
     };
 
     for family in families {
-        if family.kind == Kind::Text {
-            page.text(family, ANY);
-            continue;
-        }
-
         let mut samples = page.family(family);
         for labels in example_labels(family) {
             match family.kind {
+                Kind::Text => samples.text(&labels, ANY),
                 Kind::Histogram => samples.histogram(&labels, &distribution, 1.0),
                 _ => samples.with(&labels, 0),
             }

@@ -18,6 +18,9 @@ use super::sources::Sources;
 /// maxima cover two samples of 30 seconds.
 const LOAD_WINDOW: Duration = Duration::from_secs(60);
 
+/// The version in `app-info`. The prefix identifies Ottla in a cluster that also has Kafka brokers.
+const PREFIXED_VERSION: &str = concat!("ottla-", env!("CARGO_PKG_VERSION"));
+
 /// Values of Kafka's BrokerState.
 const RUNNING: u8 = 3;
 const PENDING_CONTROLLED_SHUTDOWN: u8 = 6;
@@ -67,6 +70,14 @@ pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
 
     page.text(&CLUSTER_ID, &node.cluster_id);
     page.one(&DROPPED_LOG_LINES, loggers::dropped_lines());
+    versions(page, node);
+}
+
+fn versions(page: &mut Page<'_>, node: &Node) {
+    let node_id = node.config.node_id.to_string();
+    page.text(&APP_VERSION, PREFIXED_VERSION);
+    page.family(&APP_VERSION_BY_ID)
+        .text(&[&node_id], PREFIXED_VERSION);
     page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
 }
 
@@ -93,6 +104,8 @@ fn broker(page: &mut Page<'_>, node: &Node) {
         page.family(&DIR_OFFLINE)
             .with(&[&dir.path().to_string_lossy()], u8::from(dir.is_offline()));
     }
+
+    page.one(&BROKER_APPLY_ERRORS, node.replicas.apply_errors());
 
     let sessions = node.fetch.session_stats();
     page.one(&FETCH_SESSIONS, sessions.sessions);
@@ -192,6 +205,7 @@ fn requests(page: &mut Page<'_>, node: &Node) {
         (&REQUEST_TIMES, Quantity::TotalTime, 1000.0),
         (&REQUEST_LOCAL_TIMES, Quantity::LocalTime, 1000.0),
         (&REQUEST_REMOTE_TIMES, Quantity::RemoteTime, 1000.0),
+        (&REQUEST_THROTTLE_TIMES, Quantity::ThrottleTime, 1000.0),
         (&REQUEST_BYTES, Quantity::RequestBytes, 1.0),
     ] {
         let mut samples = page.family(family);
@@ -226,6 +240,7 @@ fn raft(page: &mut Page<'_>, node: &Node) {
     page.one(&RAFT_RESPONSES, metrics.traffic.responses);
     page.one(&RAFT_BYTES_OUT, metrics.traffic.sent_bytes);
     page.one(&RAFT_BYTES_IN, metrics.traffic.received_bytes);
+    page.one(&SNAPSHOT_AGE, metrics.snapshot_age_ms);
 }
 
 /// Writes the cluster metrics that are available on every node.
@@ -270,6 +285,7 @@ fn controller(page: &mut Page<'_>, node: &Node) {
     // the image, whose records are all committed, so the larger value is the more recent one.
     let committed_offset = image.offset.max(quorum.high_watermark - 1);
     page.one(&ACTIVE_CONTROLLERS, u8::from(is_active));
+    page.one(&NEW_ACTIVE_CONTROLLERS, quorum.metrics.elections);
     page.one(&COMMITTED_OFFSET, committed_offset);
 
     let leaderless = partitions().filter(|state| state.leader == NO_LEADER);
@@ -293,6 +309,7 @@ fn controller(page: &mut Page<'_>, node: &Node) {
 
 fn cleaner(page: &mut Page<'_>, cleaner: &CleanerStats) {
     page.one(&CLEANER_DIRTY, cleaner.max_dirty_percent);
+    page.one(&CLEANER_LAST_RUN, cleaner.time_since_last_run_ms);
 
     let mut partitions = page.family(&CLEANER_UNCLEANABLE);
     for dir in &cleaner.uncleanable {

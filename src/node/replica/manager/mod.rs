@@ -23,6 +23,7 @@ pub mod startup;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
@@ -58,6 +59,8 @@ pub struct ReplicaManager {
     /// Traffic of partitions that were removed from this node. It is included in the totals, which
     /// must never decrease.
     removed_traffic: Mutex<TrafficCounts>,
+    /// See [`Self::apply_errors`].
+    apply_errors: AtomicU64,
 
     pub(super) cluster: Arc<Cluster>,
     /// Replica fetchers; see [`crate::replication`].
@@ -191,6 +194,7 @@ impl ReplicaManager {
             hosted: ShardedLock::default(),
             changes: Mutex::new(()),
             removed_traffic: Mutex::default(),
+            apply_errors: AtomicU64::new(0),
             retries: Mutex::default(),
             capacity: Mutex::default(),
             intact_at_start: Mutex::default(),
@@ -334,6 +338,12 @@ impl ReplicaManager {
 
     pub fn isr_counts(&self) -> &IsrCounts {
         &self.cluster.isr_counts
+    }
+
+    /// Returns the number of failures to create a replica, change its role or delete logs. Failed
+    /// retries do not count.
+    pub fn apply_errors(&self) -> u64 {
+        self.apply_errors.load(Ordering::Relaxed)
     }
 
     /// Applies a metadata delta: deletes and creates partitions, changes leaders and followers, and
@@ -553,6 +563,7 @@ impl ReplicaManager {
             );
         } else {
             tracing::error!(topic = &**name, partition = id.partition, %error, "partition offline");
+            self.apply_errors.fetch_add(1, Ordering::Relaxed);
         }
 
         self.host(id, name, Entry::Failed);
@@ -651,6 +662,7 @@ impl ReplicaManager {
     fn delete_logs(&self, logs: &[Arc<Log>]) {
         if let Err(error) = self.dirs.delete_logs(logs, self.clock.now_ms()) {
             tracing::error!(%error, "failed to delete the logs of deleted partitions");
+            self.apply_errors.fetch_add(1, Ordering::Relaxed);
         }
     }
 

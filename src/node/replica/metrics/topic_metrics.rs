@@ -30,6 +30,7 @@ const UNKNOWN_OFFSET: i64 = -1;
 pub struct TrafficCounters {
     bytes_in: AtomicU64,
     bytes_out: AtomicU64,
+    bytes_rejected: AtomicU64,
     produce_requests: AtomicU64,
     failed_produce_requests: AtomicU64,
     fetch_requests: AtomicU64,
@@ -65,6 +66,8 @@ pub struct TrafficCounts {
     pub messages_in: u64,
     pub bytes_in: u64,
     pub bytes_out: u64,
+    /// Size of the batches that were rejected with MESSAGE_TOO_LARGE.
+    pub bytes_rejected: u64,
     pub produce_requests: u64,
     pub failed_produce_requests: u64,
     pub fetch_requests: u64,
@@ -97,6 +100,7 @@ impl TrafficCounters {
         Self {
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
+            bytes_rejected: AtomicU64::new(0),
             produce_requests: AtomicU64::new(0),
             failed_produce_requests: AtomicU64::new(0),
             fetch_requests: AtomicU64::new(0),
@@ -157,7 +161,11 @@ impl TrafficCounters {
     }
 
     /// Counts a batch that was rejected before the append.
-    pub fn refused(&self, error: ErrorCode) {
+    pub fn refused(&self, bytes: usize, error: ErrorCode) {
+        // As in Kafka, only oversized batches count as rejected bytes.
+        if error == ErrorCode::MessageTooLarge {
+            add(&self.bytes_rejected, bytes);
+        }
         self.produced(0, Some(error));
     }
 
@@ -296,6 +304,7 @@ impl TrafficCounters {
             messages_in: self.leader_traffic.lock().count(log_end),
             bytes_in: read(&self.bytes_in),
             bytes_out: read(&self.bytes_out),
+            bytes_rejected: read(&self.bytes_rejected),
             produce_requests: read(&self.produce_requests),
             failed_produce_requests: read(&self.failed_produce_requests),
             fetch_requests: read(&self.fetch_requests),
@@ -323,6 +332,7 @@ impl AddAssign for TrafficCounts {
         self.messages_in += more.messages_in;
         self.bytes_in += more.bytes_in;
         self.bytes_out += more.bytes_out;
+        self.bytes_rejected += more.bytes_rejected;
         self.produce_requests += more.produce_requests;
         self.failed_produce_requests += more.failed_produce_requests;
         self.fetch_requests += more.fetch_requests;
@@ -484,7 +494,7 @@ mod tests {
     fn expected_errors_are_not_counted_as_failures() {
         let traffic = TrafficCounters::new(Arc::new(ManualClock::default()));
         for error in [ErrorCode::NotLeaderOrFollower, ErrorCode::InvalidRecord] {
-            traffic.refused(error);
+            traffic.refused(100, error);
         }
 
         traffic.fetched(ReadBy::Consumer, 7, ErrorCode::None);

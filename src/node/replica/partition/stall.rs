@@ -4,6 +4,8 @@
 //! later leader epoch than the partition. A single setback is normal after a leader change. If the
 //! same setback repeats within one leader epoch, the follower is *stalled*.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use parking_lot::Mutex;
 
 use super::{FetchPosition, Partition, Role};
@@ -22,6 +24,8 @@ pub enum StallCause {
 #[derive(Default)]
 pub(crate) struct Stall {
     latest: Mutex<Option<Box<Setback>>>,
+    /// Whether the last Fetch response could not be applied to the log. Only metrics read it.
+    is_failing: AtomicBool,
 }
 
 /// A fetch whose response did not bring the follower closer to its leader.
@@ -73,6 +77,11 @@ impl Stall {
         });
     }
 
+    /// Records whether the follower has failed to apply a Fetch response to its log.
+    pub fn set_failing(&self, is_failing: bool) {
+        self.is_failing.store(is_failing, Ordering::Relaxed);
+    }
+
     /// Returns how often the latest setback has been repeated.
     pub fn repetitions(&self) -> u32 {
         let latest = self.latest.lock();
@@ -92,5 +101,16 @@ impl Partition {
         let setback = latest.as_ref()?;
         let is_stalled = setback.repetitions > 0 && setback.position.leader_epoch == epoch;
         is_stalled.then_some(setback.cause)
+    }
+
+    /// Returns whether a local failure or a stall keeps this replica from following its leader. The
+    /// result has no meaning on a leader.
+    pub fn has_replication_failure(&self) -> bool {
+        if self.stall.is_failing.load(Ordering::Relaxed) || self.is_unwritable() {
+            return true;
+        }
+
+        // The first condition usually avoids the role lock, whose holder may wait for a disk.
+        self.stall.repetitions() > 0 && self.stall().is_some()
     }
 }

@@ -489,6 +489,7 @@ impl Fetcher {
             error => Ok(self.handle_other_error(&fetch, error)),
         };
 
+        fetch.partition.stall.set_failing(next_fetch.is_err());
         let next_fetch = next_fetch.unwrap_or_else(|error| {
             tracing::error!(
                 partition = %fetch.partition.name(),

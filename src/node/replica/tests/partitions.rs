@@ -630,8 +630,11 @@ fn replicas_that_could_not_be_created_on_a_full_disk_are_retried() {
     node.delete_topic(deleted);
 
     let manager = &node.manager;
+    let apply_errors = manager.apply_errors();
+    assert!(apply_errors >= 2, "{apply_errors}");
     manager.apply(&node.image, &manager.partitions_to_retry());
     assert!(manager.by_name("t", 0).is_none());
+    assert_eq!(manager.apply_errors(), apply_errors);
 
     full.0.store(false, Ordering::Release);
     manager.apply(&node.image, &manager.partitions_to_retry());

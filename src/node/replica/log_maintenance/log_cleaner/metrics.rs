@@ -21,6 +21,8 @@ pub struct CleanerMetrics {
     dirtiest_ratio: AtomicU64,
     /// Longest time by which a log exceeded `max.compaction.lag.ms` at the last check.
     overdue_ms: AtomicI64,
+    /// Time of the last check, or of the start of the cleaner.
+    last_scan_ms: AtomicI64,
     configured_threads: AtomicUsize,
     active_threads: AtomicUsize,
     /// Last pass of each thread.
@@ -40,6 +42,8 @@ pub struct CleanerPass {
 pub struct CleanerStats {
     /// `max-dirty-percent`: dirty ratio of the dirtiest log.
     pub max_dirty_percent: u64,
+    /// `time-since-last-run-ms`: time since the last scan.
+    pub time_since_last_run_ms: i64,
     /// `cleaner-recopy-percent`: bytes written relative to bytes read in the last cleanings of all
     /// threads.
     pub cleaner_recopy_percent: u64,
@@ -66,6 +70,13 @@ pub struct Uncleanable {
 pub(super) struct ActiveThreadGuard<'a>(&'a AtomicUsize);
 
 impl CleanerMetrics {
+    pub(super) fn new(now_ms: i64) -> Self {
+        Self {
+            last_scan_ms: AtomicI64::new(now_ms),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn set_configured_threads(&self, threads: usize) {
         self.configured_threads.store(threads, Ordering::Relaxed);
     }
@@ -76,10 +87,11 @@ impl CleanerMetrics {
     }
 
     /// Records the result of a search for the next log to clean.
-    pub(super) fn record_scan(&self, scan: &Found) {
+    pub(super) fn record_scan(&self, scan: &Found, now_ms: i64) {
         let ratio = scan.dirtiest_ratio.to_bits();
         self.dirtiest_ratio.store(ratio, Ordering::Relaxed);
         self.overdue_ms.store(scan.overdue_ms, Ordering::Relaxed);
+        self.last_scan_ms.store(now_ms, Ordering::Relaxed);
     }
 
     pub(super) fn record_pass(&self, thread: usize, pass: CleanerPass) {
@@ -101,6 +113,7 @@ impl CleanerMetrics {
         let dirtiest_ratio = f64::from_bits(self.dirtiest_ratio.load(Ordering::Relaxed));
         let configured_threads = self.configured_threads.load(Ordering::Relaxed);
         let overdue_ms = self.overdue_ms.load(Ordering::Relaxed);
+        let last_scan_ms = self.last_scan_ms.load(Ordering::Relaxed);
         let uncleanable = dirs
             .dirs()
             .iter()
@@ -110,6 +123,7 @@ impl CleanerMetrics {
 
         CleanerStats {
             max_dirty_percent: (dirtiest_ratio * 100.0) as u64,
+            time_since_last_run_ms: now_ms.saturating_sub(last_scan_ms).max(0),
             cleaner_recopy_percent: total.recopy_percent(),
             max_clean_time_secs: total.elapsed.as_secs(),
             max_compaction_delay_secs: overdue_ms.unsigned_abs() / 1000,
@@ -173,16 +187,18 @@ mod tests {
         metrics.record_pass(0, pass(9_000, 9_000, 90));
         metrics.record_pass(0, pass(100, 30, 5));
         metrics.record_pass(1, pass(300, 10, 2));
-        metrics.record_scan(&Found {
+        let scan = Found {
             job: None,
             dirtiest_ratio: 0.427,
             overdue_ms: 12_345,
-        });
+        };
+        metrics.record_scan(&scan, 1000);
         metrics.set_configured_threads(3);
         let threads = (metrics.count_active_thread(), metrics.count_active_thread());
 
         let expected = CleanerStats {
             max_dirty_percent: 42,
+            time_since_last_run_ms: 500,
             cleaner_recopy_percent: 10,
             max_clean_time_secs: 5,
             max_compaction_delay_secs: 12,
@@ -193,7 +209,7 @@ mod tests {
             }],
             dead_thread_count: 1,
         };
-        assert_eq!(metrics.stats(&dirs, 0), expected);
+        assert_eq!(metrics.stats(&dirs, 1500), expected);
 
         drop(threads);
         assert_eq!(metrics.stats(&dirs, 0).dead_thread_count, 3);

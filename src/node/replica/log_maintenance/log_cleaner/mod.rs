@@ -104,12 +104,13 @@ impl LogCleaner {
     /// Starts the threads. `dirs` must already be loaded.
     pub fn spawn(dirs: Arc<LogDirs>, clock: Arc<dyn Clock>, settings: ReadSettings) -> Self {
         let (stop_sender, stop_requested) = watch::channel(false);
+        let metrics = CleanerMetrics::new(clock.now_ms());
         let shared = Arc::new(Shared {
             dirs,
             clock,
             settings,
             throttle: Throttle::default(),
-            metrics: CleanerMetrics::default(),
+            metrics,
             verified_aborts: Mutex::default(),
             interrupted: AtomicBool::new(false),
         });
@@ -198,8 +199,9 @@ impl Shared {
     fn clean_one(&self, thread: usize, settings: &CleanerSettings) -> bool {
         self.apply_retention();
 
-        let scan = cleaner::next_log(&self.dirs, self.clock.now_ms());
-        self.metrics.record_scan(&scan);
+        let now_ms = self.clock.now_ms();
+        let scan = cleaner::next_log(&self.dirs, now_ms);
+        self.metrics.record_scan(&scan, now_ms);
         let Some(job) = scan.job else {
             return false;
         };

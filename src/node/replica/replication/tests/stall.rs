@@ -104,9 +104,11 @@ async fn the_fetcher_backs_off_after_a_repeated_truncation() {
     })
     .await;
     assert_eq!(follower.stall(), Some(StallCause::Truncation { offset: 1 }));
+    assert!(follower.has_replication_failure());
     let times = divergences.lock().take().unwrap();
     assert!(times[2] - times[1] >= Duration::from_millis(300));
 
     until(|| follower.stall().is_none()).await;
+    assert!(!follower.has_replication_failure());
     pair.wait_alike(0).await;
 }

@@ -2,6 +2,8 @@
 lowercaseOutputName: true
 rules:
   - {pattern: 'name=ClusterId><>Value: (.+)', name: kafka_server_kafkaserver_clusterid, type: GAUGE, value: 1, labels: {clusterid: $1}}
+  - {pattern: 'type=app-info><>version: (.+)', name: kafka_server_app_info, type: GAUGE, value: 1, labels: {version: $1}}
+  - {pattern: 'type=app-info><>Version: (.+)', name: kafka_server_app_info_version, type: GAUGE, value: 1, labels: {version: $1}}
   - {pattern: 'name=(linux-disk-.+)><>Value', name: kafka_server_kafkaserver_$1, type: COUNTER}
   - {pattern: 'name=(RequestHandlerAvgIdle)Percent><>OneMinuteRate', name: kafka_server_kafkarequesthandlerpool_$1percent, type: GAUGE}
   - {pattern: 'name=(RequestHandlerAvgIdle)Percent><>MeanRate', name: kafka_server_kafkarequesthandlerpool_$1_percent, type: GAUGE}
