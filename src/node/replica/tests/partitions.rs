@@ -16,7 +16,7 @@ use ottla_storage::{AppendOrigin, ReadBound, ReadOptions};
 use tokio::time::Instant;
 
 use crate::test_node::{NODE_ID, TOPIC_ID, TestNode, appended, batch, partition};
-use crate::{Acks, FollowerFetch, Partition, ReadRequest, ReplicaError};
+use crate::{Acks, FollowerFetch, LeaderData, Partition, ReadRequest, ReplicaError};
 
 fn append(partition: &Partition, records: usize) -> Result<i64, ErrorCode> {
     partition
@@ -65,6 +65,24 @@ fn a_single_replica_commits_its_appends() {
     let found = partition.read(&read(3)).unwrap();
     assert_eq!((found.high_watermark, found.log_start_offset), (5, 0));
     assert!(found.slice.is_some() && !found.has_more);
+}
+
+/// A failed append may still have changed the log, and a fetch session skips unchanged partitions.
+#[test]
+fn a_failed_append_of_a_follower_counts_as_a_change() {
+    let mut node = TestNode::new(1);
+    node.create_topic("t", TOPIC_ID, vec![partition(&[2, NODE_ID], &[2, NODE_ID])]);
+    let follower = node.partition(0);
+    let position = follower.fetch_position(2).unwrap();
+    let version = follower.version();
+
+    let data = LeaderData {
+        high_watermark: 0,
+        log_start_offset: 0,
+        records: vec![0; 100].into(),
+    };
+    assert!(follower.append_fetched(&position, &data, 0).is_err());
+    assert_ne!(follower.version(), version);
 }
 
 #[test]
