@@ -208,7 +208,9 @@ fn print_report(report: &Report) {
         report.out_of_sync.len(),
         report.isr_removals
     );
-    if let Some(comparison) = &report.comparison {
+    if let Some(comparison) = &report.comparison
+        && report.replicas > 0
+    {
         scrub::print_comparison(comparison);
     }
     print_refusals(report);

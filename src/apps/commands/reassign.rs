@@ -301,7 +301,13 @@ fn describe(planned: &Move) -> String {
 fn describe_reductions(moves: &[Move]) -> BTreeSet<String> {
     let line = |planned: &Move| {
         let (topic, from, to) = (&planned.topic, planned.from.len(), planned.to.len());
-        (to < from).then(|| format!("lower the replication factor of {topic} from {from} to {to}"))
+        let risk = if to == 1 {
+            ". Warning: the loss of one disk then loses its records"
+        } else {
+            ""
+        };
+        (to < from)
+            .then(|| format!("lower the replication factor of {topic} from {from} to {to}{risk}"))
     };
     moves.iter().filter_map(line).collect()
 }

@@ -155,6 +155,9 @@ fn print_report(report: &ScrubReport) {
     let replicas = count(usize::try_from(report.replicas).unwrap_or(0), "replica");
     let brokers = count(report.brokers, "broker");
     let read = bytes_text(report.read_bytes);
+    if report.brokers == 0 {
+        return println!("No broker has scrubbed its replicas.");
+    }
     if report.findings.is_empty() && report.omitted_findings == 0 {
         return println!("Scrubbed {replicas} on {brokers} ({read}), and found no damage.");
     }

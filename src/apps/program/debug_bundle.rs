@@ -170,7 +170,8 @@ impl Bundle {
         let read = |(path, number): (&PathBuf, u32)| {
             let text = File::open(path).and_then(read_end);
             let text = text.with_context(|| path.display().to_string());
-            Entry::new(&format!("log-{number}.log"), text)
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            Entry::new(&format!("log{number}-{name}"), text)
         };
         paths.iter().zip(1..).map(read).collect()
     }
@@ -184,7 +185,7 @@ impl Bundle {
         }
 
         let read = |(url, number): (&String, u32)| {
-            Entry::new(&format!("metrics-{number}.txt"), read_metrics(url))
+            Entry::new(&format!("metrics{number}.txt"), read_metrics(url))
         };
         urls.into_iter().zip(1..).map(read).collect()
     }
@@ -258,7 +259,7 @@ fn finish(
     let problem = loop {
         match child.try_wait()? {
             Some(status) if status.success() => break None,
-            Some(status) => break Some(format!("the command has ended with {status}")),
+            Some(status) => break Some(format!("the command reports a problem ({status})")),
             None if Instant::now() < deadline => thread::sleep(POLL_INTERVAL),
             None => {
                 child.kill()?;
@@ -375,7 +376,7 @@ fn table_of_contents(entries: &[Entry]) -> String {
             None if entry.text.is_empty() => "empty",
             None => "complete",
         };
-        format!("{:<32}{state}\n", entry.name)
+        format!("{:<32} {state}\n", entry.name)
     };
     entries.iter().map(line).collect()
 }

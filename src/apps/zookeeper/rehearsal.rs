@@ -99,7 +99,9 @@ impl Rehearsal {
 
         let copies = self.copies_by_broker(&real, &mut findings);
         let image = isolated(&image, &mut findings)?;
-        note_absent_brokers(&image, &copies, &mut findings);
+        if findings.problems.is_empty() {
+            note_absent_brokers(&image, &copies, &mut findings);
+        }
         findings.add_vendor_refusals(&real);
         findings.report()?;
 
@@ -123,6 +125,9 @@ impl Rehearsal {
             for problem in own.problems {
                 findings.problem(format!("broker {}: {problem}", config.node_id));
             }
+        }
+        if !findings.problems.is_empty() {
+            findings.note("a missing partition may be newer than the copy. If so, copy again");
         }
         findings.report()?;
 
@@ -170,6 +175,14 @@ impl Rehearsal {
         fs::create_dir_all(&self.output)
             .with_context(|| format!("failed to create {}", self.output.display()))?;
 
+        // The nodes of an earlier rehearsal must not be started with the new ones.
+        for entry in fs::read_dir(&self.output)? {
+            let path = entry?.path();
+            if is_from_rehearsal(&path) {
+                fs::remove_file(path)?;
+            }
+        }
+
         let mut nodes = Vec::new();
         for ((id, dirs), port) in copies.iter().zip(usize::from(self.port)..) {
             let mut roles = "broker".to_owned();
@@ -211,6 +224,7 @@ fn check_copy(dir: &Path, real: &BrokerConfig) -> Result<(i32, PathBuf)> {
         !directories(real).iter().any(is_same),
         "this is a log directory of the broker, not a copy"
     );
+    let owner = Owner::read(&dir)?.context("not a log directory: it has no meta.properties")?;
     if let Some(process) = lock_holder(&dir) {
         bail!("it is in use by {process}");
     }
@@ -225,7 +239,6 @@ fn check_copy(dir: &Path, real: &BrokerConfig) -> Result<(i32, PathBuf)> {
     );
     check_shares_no_file(&dir)?;
 
-    let owner = Owner::read(&dir)?.context("it has no meta.properties")?;
     ensure!(
         owner.is_of_zookeeper,
         "it has already been imported. Make a new copy"
@@ -341,11 +354,17 @@ fn kept_settings(path: &Path) -> Result<Settings> {
     Ok(settings)
 }
 
+fn is_from_rehearsal(path: &Path) -> bool {
+    let is_config = path
+        .extension()
+        .is_some_and(|suffix| suffix == "properties");
+    is_config && fs::read(path).is_ok_and(|text| text.starts_with(HEADER.as_bytes()))
+}
+
 fn write_config(path: &Path, settings: &Settings) -> Result<()> {
     // A mistaken `--output` must not destroy the configuration of a real node.
-    let is_replaceable = |text: Vec<u8>| text.starts_with(HEADER.as_bytes());
     ensure!(
-        !path.exists() || fs::read(path).is_ok_and(is_replaceable),
+        !path.exists(),
         "{} exists, and is not from a rehearsal. Choose another --output",
         path.display()
     );

@@ -62,7 +62,7 @@ fn a_bundle_of_a_degraded_cluster_has_no_secrets_and_no_records() {
         ("cluster-health.txt", "Something is wrong"),
         ("config-get-broker-1.txt", "offsets.topic.num.partitions"),
         ("server.properties", "num.partitions=7"),
-        ("log-1.log", "INFO started"),
+        ("log1-log", "INFO started"),
         ("contents.txt", "no address is known"),
     ] {
         assert!(files[name].contains(part), "{name}: {}", files[name]);

@@ -97,6 +97,18 @@ impl Report {
             ));
         }
 
+        // After a restart, the controller returns the leaderships only within minutes.
+        let mut not_compared = Vec::new();
+        let unled = partitions().filter(|(_, state)| {
+            state.replicas.first() == Some(&canary) && state.leader != Some(canary)
+        });
+        if let unled @ 1.. = unled.count() {
+            not_compared.push(format!(
+                "{} that it should lead, but does not. Run 'ottla topic elect-leaders'",
+                count(unled, "partition")
+            ));
+        }
+
         Self {
             broker: canary,
             version: String::new(),
@@ -108,7 +120,7 @@ impl Report {
             comparison: None,
             refusals: Vec::new(),
             usage: Vec::new(),
-            not_compared: Vec::new(),
+            not_compared,
             problems,
         }
     }

@@ -43,7 +43,11 @@ pub(super) async fn measure(
     duration: Duration,
 ) -> Vec<(i32, Result<Usage, String>)> {
     let measurements = urls.iter().map(|(broker, url)| async move {
-        let result = measure_one(*broker, url, duration).await;
+        let result = if urls.values().filter(|other| *other == url).count() > 1 {
+            Err("another broker has the same address for its metrics".to_owned())
+        } else {
+            measure_one(*broker, url, duration).await
+        };
         (*broker, result)
     });
     join_all(measurements).await
@@ -307,6 +311,14 @@ kafka_network_requestmetrics_totaltimems_count{request="Produce",} 100.0
         };
         assert_eq!(usage(first, last), expected);
         assert_eq!(expected.describe_missing(), None);
+    }
+
+    #[tokio::test]
+    async fn brokers_on_one_host_do_not_share_their_figures() {
+        let urls = [1, 2].map(|id| (id, "http://127.0.0.1:1/metrics".to_owned()));
+        for (_, result) in measure(&urls.into(), Duration::ZERO).await {
+            assert!(result.unwrap_err().contains("the same address"));
+        }
     }
 
     #[test]
