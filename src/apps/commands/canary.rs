@@ -9,7 +9,6 @@ use ottla_client_operations::canary::report::{Options, Report};
 use ottla_client_operations::canary::usage::Usage;
 use ottla_client_operations::canary::{self, Role};
 use ottla_client_operations::groups::duration_text;
-use ottla_client_operations::reassignment;
 use ottla_client_operations::sizes::size;
 use ottla_config::Address;
 
@@ -131,13 +130,7 @@ impl Target {
             return Ok(());
         }
 
-        // The change omits the moves that an interrupted command has started.
-        while !reassignment::in_progress(client, &self.topics)
-            .await?
-            .is_empty()
-        {
-            tokio::time::sleep(reassign::POLL_INTERVAL).await;
-        }
+        canary::end_moves(client, self.id, role, &self.topics).await?;
         canary::settle(client, self.id, role, &topics).await?;
         if role == Role::Absent {
             reassign::remove_throttles(client).await?;

@@ -27,7 +27,7 @@ use super::output::{Output, ids};
 use super::{CommandError, Confirm};
 
 /// Time between two requests for the progress.
-pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub const EXAMPLES: &str = "\
 Examples:

@@ -16,7 +16,7 @@ use ottla_client::partitions::reassignment_plan::Plan;
 use ottla_client::{Client, Partition, Topic};
 use tokio::time::{Instant, sleep};
 
-use crate::reassignment::Change;
+use crate::reassignment::{self, Change};
 use crate::{OperationError, elections};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -77,6 +77,28 @@ pub async fn plan(
         change.cancellations = joining;
     }
     Ok(change)
+}
+
+/// Waits for the moves that an interrupted command has started, or cancels them if the canary
+/// leaves. [`plan`] omits them, also those that the metadata of a broker does not show yet.
+pub async fn end_moves(
+    client: &Client,
+    canary: i32,
+    role: Role,
+    topics: &[String],
+) -> Result<(), OperationError> {
+    loop {
+        let mut moves = reassignment::in_progress(client, topics).await?;
+        if moves.is_empty() {
+            return Ok(());
+        }
+
+        moves.retain(|moving| role == Role::Absent && moving.adding == [canary]);
+        if !moves.is_empty() {
+            reassignment::cancel(client, &moves).await?;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Elects the leaders that this role needs, once the reassignment of [`plan`] is complete. Returns
