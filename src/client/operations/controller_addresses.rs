@@ -19,7 +19,13 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Returns the number of controllers in a broker's configuration, and those that this machine
 /// cannot connect to, as `HOST:PORT` or `ID@HOST:PORT`. There are none if the configuration cannot
 /// be described.
-pub async fn unreachable(client: &Client, broker: i32) -> (usize, Vec<String>) {
+///
+/// `running` has the brokers that respond. Those that are also controllers are never returned,
+/// because their controller listener may be closed to clients.
+pub async fn unreachable(client: &Client, running: &[i32]) -> (usize, Vec<String>) {
+    let Some(broker) = running.first() else {
+        return (0, Vec::new());
+    };
     let resource = ConfigResource::new(ResourceKind::Broker, broker.to_string());
     let Ok(Ok(configs)) = timeout(TIMEOUT, client.describe_configs(&resource)).await else {
         return (0, Vec::new());
@@ -36,7 +42,8 @@ pub async fn unreachable(client: &Client, broker: i32) -> (usize, Vec<String>) {
         .map(str::trim)
         .map(|entry| async move {
             let address: Address = entry.rsplit('@').next()?.parse().ok()?;
-            if accepts_connection(&address).await {
+            let id = entry.split_once('@').and_then(|(id, _)| id.parse().ok());
+            if id.is_some_and(|id| running.contains(&id)) || accepts_connection(&address).await {
                 return None;
             }
             Some(entry.to_owned())

@@ -144,11 +144,11 @@ impl State {
         (state.repairs, state.repair_status_failures) = repair_statuses;
         state.add_log_dirs(dirs);
 
-        if state.has_no_controller
-            && let Some(id) = state.responsive_broker()
-        {
+        if state.has_no_controller {
+            let mut running = state.brokers.clone();
+            running.retain(|id| !state.unresponsive.contains(id));
             (state.controller_count, state.unreachable_controllers) =
-                controller_addresses::unreachable(client, id).await;
+                controller_addresses::unreachable(client, &running).await;
         }
         Ok(state)
     }
@@ -181,13 +181,6 @@ impl State {
             Ok(Ok(reassignments)) => reassignments,
             _ => BTreeMap::new(),
         }
-    }
-
-    fn responsive_broker(&self) -> Option<i32> {
-        self.brokers
-            .iter()
-            .copied()
-            .find(|id| !self.unresponsive.contains(id))
     }
 
     /// Returns whether the cluster has a broker or a controller with this id.
