@@ -4,6 +4,7 @@ controllers, TLS, SASL and an authorizer. The applications must not see errors.
 
 import json
 import os
+import re
 import socket
 import struct
 import subprocess
@@ -65,9 +66,8 @@ class Trial:
         return json.loads(self.ottla("canary", "report", broker, *options, "-o", "json", rc=rc).out)
 
     def is_unregistered(self):
-        self.ottla("broker", "decommission", CANARY, "--yes", rc=None)
-        brokers = json.loads(self.ottla("cluster", "brokers", "-o", "json").out)
-        return CANARY not in [broker["id"] for broker in brokers]
+        decommission = self.ottla("broker", "decommission", CANARY, "--yes", "-o", "json")
+        return json.loads(decommission.out)[0]["state"] == "unregistered"
 
     def differences(self):
         """Returns the differences to the fingerprint, apart from the defaults of a release."""
@@ -107,6 +107,10 @@ def test_stages(ctx, release):
     trial.ottla("broker", "decommission", CANARY, "--yes")
     trial.canary.stop()
     eventually(trial.is_unregistered, "the canary is unregistered", timeout_s=30)
+    # Apache Kafka 3.9 does not list fenced brokers, so only its controller can confirm that.
+    again = trial.ottla("cluster", "unregister", CANARY, rc=1)
+    assert re.search("not.*registered", again.err, re.IGNORECASE)
+    assert "decommission" not in trial.ottla("cluster", "health", rc=None).out
     assert trial.differences() == []
 
     rolling.change([trial.broker], "ottla")

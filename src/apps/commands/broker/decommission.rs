@@ -117,6 +117,13 @@ impl Decommission {
             return Ok(());
         };
 
+        // Apache Kafka lists fenced brokers only since 4.0 (KIP-1073). Before that, the balancer
+        // cannot see that a stopped broker is still registered.
+        let listed = &progress.observation.cluster.brokers;
+        for id in self.brokers.iter().filter(|id| !listed.contains_key(id)) {
+            balancer::unregister(client, *id).await?;
+        }
+
         let outcomes: Vec<Outcome> = self
             .drains()
             .map(|drain| Outcome::new(drain, &progress.observation, &quorum))

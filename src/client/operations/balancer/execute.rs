@@ -174,8 +174,8 @@ async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, Cli
     Ok(Vec::new())
 }
 
-/// Unregisters a fenced broker whose replicas have all been moved away.
-async fn unregister(client: &Client, broker: i32) -> Result<(), ClientError> {
+/// Unregisters a fenced broker whose replicas have all been moved away, unless that is done.
+pub async fn unregister(client: &Client, broker: i32) -> Result<(), ClientError> {
     // The broker may only appear to be empty: if the principal may not describe a topic and all its
     // replicas are offline, neither the metadata nor the running brokers show that topic. The
     // principal must therefore be allowed to describe all topics, which an unused name tests.
@@ -186,6 +186,7 @@ async fn unregister(client: &Client, broker: i32) -> Result<(), ClientError> {
         // Ottla's controller refuses while the broker still runs, for example if it is fenced only
         // because it is starting. A later round tries again once it has stopped.
         Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {}
+        Err(error) if error.code() == Some(ErrorCode::BrokerIdNotRegistered) => {}
         Err(error) => return Err(error),
     }
     Ok(())

@@ -33,6 +33,7 @@ pub use completion::Completion;
 pub use controls::{cancel_drain, confirm, purge, set_automation, set_paused};
 pub use drain::Drain;
 pub use driver::{Driver, Role};
+pub use execute::unregister;
 pub use given_moves::{Targets, check_moved, start_throttled, throttle_warnings, throttled_stage};
 pub use observe::{Observation, directives, read_directives};
 pub use ottla_activity::Obstacle;

@@ -447,6 +447,8 @@ impl Goal {
             Self::Drain(id) if cluster.brokers.contains_key(id) || has_replicas(cluster, *id) => {
                 Ok(())
             }
+            // The directive remains to be deleted.
+            Self::Drain(_) if self.is_requested(cluster) => Ok(()),
             Self::Drain(id) => invalid(format!(
                 "broker {id} is not registered and has no replicas. Registered brokers: {}",
                 join(cluster.brokers.keys(), ", ")
