@@ -173,7 +173,7 @@ fn check_updates(
     updates: &[Update],
 ) -> Result<(), Problem> {
     check_name(resource)?;
-    check_metadata_version(image, resource, updates)?;
+    check_cordon(image, resource, updates)?;
 
     let before: BTreeMap<&str, &str> = config_pairs(image, resource).collect();
     let mut after = before.clone();
@@ -185,6 +185,7 @@ fn check_updates(
     }
 
     check_values(defaults, resource, &after, &before)?;
+    check_resource_type(image, resource, updates)?;
     super::remote_log_metadata::check_configs(resource, &before, &after)?;
     check_exists(image, defaults.node(), resource)?;
 
@@ -216,8 +217,8 @@ fn update_records(image: &Image, resource: &ConfigResource, updates: Vec<Update>
     records
 }
 
-/// Rejects the updates that the metadata version of the cluster does not support.
-fn check_metadata_version(
+/// Rejects a cordon that the metadata version of the cluster does not support.
+fn check_cordon(
     image: &Image,
     resource: &ConfigResource,
     updates: &[Update],
@@ -234,9 +235,18 @@ fn check_metadata_version(
         );
         return Err(Problem::new(ErrorCode::InvalidConfig, message));
     }
+    Ok(())
+}
 
-    // Nodes of older releases would damage the configs of a resource type that they do not know.
-    // Deleting such a config is always allowed.
+/// Nodes of older releases would damage the configs of a resource type that they do not know.
+/// Deleting such a config is always allowed.
+fn check_resource_type(
+    image: &Image,
+    resource: &ConfigResource,
+    updates: &[Update],
+) -> Result<(), Problem> {
+    let version = image.features.metadata_version();
+
     let sets_value = updates.iter().any(|(_, value)| value.is_some());
     if sets_value && !image.features.has_configs_of(resource.kind) {
         let message = format!(
