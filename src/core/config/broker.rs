@@ -1376,6 +1376,22 @@ mod tests {
                  group.streams.assignment.interval.ms",
             ),
             (
+                "group.share.min.delivery.count.limit=3\ngroup.share.delivery.count.limit=2",
+                "group.share.delivery.count.limit must be greater than or equal to",
+            ),
+            (
+                "group.share.partition.max.record.locks=5000",
+                "group.share.max.partition.max.record.locks must be greater than or equal to",
+            ),
+            (
+                "group.share.record.lock.duration.ms=1000",
+                "group.share.record.lock.duration.ms must be greater than or equal to",
+            ),
+            (
+                "group.share.max.share.sessions=100",
+                "group.share.max.share.sessions must be greater than or equal to",
+            ),
+            (
                 "group.streams.num.standby.replicas=3",
                 "group.streams.max.standby.replicas must be greater than or equal to \
                  group.streams.num.standby.replicas",

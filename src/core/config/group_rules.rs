@@ -43,6 +43,21 @@ const RANGES: &[[Key<i32>; 3]] = &[
         keys::GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS,
     ],
     [
+        keys::GROUP_SHARE_DELIVERY_COUNT_LIMIT,
+        keys::GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT,
+        keys::GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT,
+    ],
+    [
+        keys::GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS,
+        keys::GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS,
+        keys::GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS,
+    ],
+    [
+        keys::GROUP_SHARE_RECORD_LOCK_DURATION_MS,
+        keys::GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS,
+        keys::GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS,
+    ],
+    [
         keys::GROUP_STREAMS_HEARTBEAT_INTERVAL_MS,
         keys::GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS,
         keys::GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS,
@@ -61,6 +76,10 @@ const RANGES: &[[Key<i32>; 3]] = &[
 
 /// Keys that are bounded on one side only. The first key of a pair must be at least the second.
 const ORDERED_PAIRS: &[(Key<i32>, Key<i32>)] = &[
+    (
+        keys::GROUP_SHARE_MAX_SHARE_SESSIONS,
+        keys::GROUP_SHARE_MAX_SIZE,
+    ),
     (
         keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
         keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS,

@@ -422,6 +422,7 @@ mod tests {
         let overrides = [
             ("node.id".to_owned(), "1".to_owned()),
             ("group.share.max.share.sessions".to_owned(), max.to_string()),
+            ("group.share.max.size".to_owned(), "1".to_owned()),
         ];
         let source = Source {
             file: None,
