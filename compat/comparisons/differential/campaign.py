@@ -4,9 +4,14 @@ kind of difference as a short case.
 For each seed, both clusters start with the same configuration and receive the same sequences of
 requests (steps). If a difference is neither documented nor known, the campaign removes steps and
 simplifies the configuration as long as the difference remains, and saves the result.
+
+A malformed request is one that no client library sends. The responses to it may differ, unless only
+Ottla accepts a change or does not respond. If Apache Kafka accepts such a request, the same holds
+for the rest of the sequence.
 """
 
 import argparse
+import itertools
 import os
 import shutil
 import signal
@@ -22,7 +27,12 @@ from typing import NamedTuple
 
 from compat.comparisons.differential.cases import write_case
 from compat.comparisons.differential.cluster import ComparedCluster
-from compat.comparisons.differential.compare import Difference, differences, is_placement
+from compat.comparisons.differential.compare import (
+    Difference,
+    differences,
+    is_placement,
+    is_refused,
+)
 from compat.comparisons.differential.generator import Generator
 from compat.comparisons.differential.session import READ_ONLY, Session, new_prefix
 from compat.comparisons.differential.settings import generate_config, simpler_configs
@@ -34,7 +44,8 @@ STEPS = 60
 # The time limit for removing ranges of steps from one case.
 SHRINK_S = 8
 
-REQUESTS_SINCE_DIFFERENCE = "requests since the last difference"
+WELL_FORMED = "well-formed requests"
+REQUESTS_SINCE_DIFFERENCE = "well-formed requests since the last difference"
 CONFIGS_SINCE_DIFFERENCE = "configurations since the last difference"
 
 
@@ -55,12 +66,27 @@ class Run:
     accepted: list = field(default_factory=list)
     # A Finding for each other difference, by its name.
     findings: dict = field(default_factory=dict)
+    # The number of steps that real clients can send, in a state that they can reach.
+    well_formed: int = 0
+    # Whether a malformed request may have changed the state of Apache Kafka.
+    has_malformed_state: bool = False
 
     def add_differences(self, found):
         """Records the differences of the last step: all accepted ones, and one of the others."""
         self.accepted += {difference.entry for difference in found if difference.entry}
-
         undocumented = [difference for difference in found if not difference.entry]
+
+        step = self.steps[-1]
+        if step.get("is_malformed") or self.has_malformed_state:
+            harmless = [difference for difference in undocumented if not difference.is_harmful]
+            self.accepted += {f"malformed: {difference.name}" for difference in harmless}
+            undocumented = [difference for difference in undocumented if difference.is_harmful]
+        else:
+            self.well_formed += 1
+
+        if step.get("is_malformed") and not READ_ONLY.fullmatch(step["api"]):
+            self.has_malformed_state |= not is_refused(self.answers[-1].get(str(step["n"])))
+
         if undocumented:
             # Any other field says more about the cause than an error message.
             first = min(undocumented, key=lambda difference: difference.is_message)
@@ -126,7 +152,8 @@ class Campaign:
 
             sent += len(run.steps)
             self.progress["requests"] += len(run.steps)
-            self.progress[REQUESTS_SINCE_DIFFERENCE] += len(run.steps)
+            self.progress[WELL_FORMED] += run.well_formed
+            self.progress[REQUESTS_SINCE_DIFFERENCE] += run.well_formed
             self.accepted.update(run.accepted)
 
             new_cases |= self.examine(config, run)
@@ -301,6 +328,12 @@ def parse_options():
     )
     parser.add_argument("--configs", type=int, default=200, help="number of configurations")
     parser.add_argument(
+        "--until",
+        type=int,
+        metavar="REQUESTS",
+        help="test configurations until this number of well-formed requests; replaces --configs",
+    )
+    parser.add_argument(
         "--requests",
         type=int,
         default=500,
@@ -326,7 +359,15 @@ def parse_options():
 
 
 def run_seeds(campaign, options):
-    for seed in range(options.seed, options.seed + options.configs):
+    def is_done(seed):
+        if options.until:
+            return campaign.progress[WELL_FORMED] >= options.until
+        return seed == options.seed + options.configs
+
+    for seed in itertools.count(options.seed):
+        if is_done(seed):
+            return
+
         try:
             campaign.test(seed, options.requests, options.plain)
         except (AssertionError, OSError) as error:

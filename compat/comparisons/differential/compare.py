@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from compat.comparisons.differential.codes import Error, Timestamp
+from compat.comparisons.differential.codes import ConfigResource, Error, Timestamp
 from compat.comparisons.differential.session import READ_ONLY
 
 # The words that take the place of a response.
@@ -60,6 +60,14 @@ class Difference:
         if self.is_message or has_other_shape(self.kafka, self.ottla):
             return False
         return not READ_ONLY.fullmatch(self.step["api"])
+
+    @property
+    def is_harmful(self):
+        """Whether only Ottla accepts a change, or does not respond."""
+        is_accepted = self.path.endswith("ErrorCode") and self.ottla == Error.NONE
+        # An internal error of Apache Kafka is no refusal of a well-formed request.
+        is_refusal = self.step.get("is_malformed") or self.kafka != Error.UNKNOWN_SERVER_ERROR
+        return (is_accepted and is_refusal and self.may_change_state) or self.ottla == "timeout"
 
     @property
     def entry(self):
@@ -193,6 +201,16 @@ def nested_list_name(struct):
     return None
 
 
+def is_refused(response):
+    """Returns whether a response has an error for the whole request, or for each of its parts."""
+    if not isinstance(response, dict):
+        return response == "closed"
+
+    parts = {name: value for name, value in response.items() if name != "ErrorCode"}
+    codes = re.findall(r"'ErrorCode': (-?\d+)", str(parts))
+    return bool(response.get("ErrorCode")) or (bool(codes) and "0" not in codes)
+
+
 def is_placement(difference):
     """Returns whether the coordinators have divided the work differently among several members,
     which depends on the hashes of ids.
@@ -312,6 +330,10 @@ def is_prefix_in_kafka(difference):
     return difference.kafka == difference.ottla[: len(difference.kafka)]
 
 
+def is_subset_in_ottla(difference):
+    return set(difference.ottla) < set(difference.kafka)
+
+
 def is_log_start_offset(difference):
     """Returns whether Ottla has raised the last stable offset to the log start offset."""
     offset = difference.ottla
@@ -373,7 +395,7 @@ def follows_static_downgrade(difference):
     has other members.
     """
     static_heartbeat = "'InstanceId': 'static'"
-    classic_join = "'MemberId': '', 'GroupInstanceId': 'static', 'ProtocolType'"
+    classic_join = "'GroupInstanceId': 'static', 'ProtocolType'"
     is_replaced = earlier_steps_have(f"{static_heartbeat}.*{classic_join}")
     return has_several_members(difference.steps) and is_replaced(difference)
 
@@ -516,7 +538,7 @@ ACCEPTED = [
         name=(
             r"(Join|Leave)Group(\.ErrorCode_"
             rf"({Error.INCONSISTENT_GROUP_PROTOCOL}|{Error.UNKNOWN_SERVER_ERROR})_\d+"
-            r"|_value_waiting|_waiting_value)"
+            r"|_value_(waiting|timeout)|_waiting_value)"
         ),
         condition=has_repeated_protocol,
     ),
@@ -754,5 +776,25 @@ ACCEPTED = [
         quote="CreatePartitions uses the replication factor of partition 0",
         name=r"CreatePartitions.*_" + only_one_returns(Error.INVALID_REPLICA_ASSIGNMENT),
         condition=earlier_steps_have("AlterPartitionReassignments"),
+    ),
+    Rule(
+        quote="delayed duplicate of that request keeps the progress of the group",
+        name=r"\w+ShareGroup\w+\..*StartOffset_value_value",
+        condition=all_of(
+            lambda difference: difference.kafka == -1,
+            earlier_steps_have("InitializeShareGroupState.*ShareGroupHeartbeat"),
+        ),
+    ),
+    Rule(
+        quote="A replica that a reassignment removes does not enter the ELR",
+        name=r"DescribeTopicPartitions\..*EligibleLeaderReplicas_value_\w+",
+        condition=all_of(is_subset_in_ottla, earlier_steps_have("AlterPartitionReassignments")),
+    ),
+    Rule(
+        quote="Those of groups need 4.0, or a feature for new groups",
+        name=rf"\w*AlterConfigs\..*ErrorCode_{Error.NONE}_{Error.UNSUPPORTED_VERSION}",
+        condition=all_of(
+            config_has("'3.9'"), request_has(f"'ResourceType': {ConfigResource.GROUP}")
+        ),
     ),
 ]

@@ -35,8 +35,11 @@ class Values(NamedTuple):
     """
 
     usual: Sequence | Callable
-    # Invalid values and edge cases. At most one field of a request gets such a value.
+    # Invalid values and edge cases that real clients send, because an application has chosen them
+    # or their state is outdated.
     unusual: Sequence | Callable = ()
+    # Values that no client library sends, such as an undefined code.
+    malformed: Sequence = ()
 
 
 TOPICS = ["$a", "$b", "$c"]
@@ -90,20 +93,20 @@ ADMIN = {
     "NumPartitions": Values([1, 2, 3, -1], unusual=[0, -2]),
     "CreateTopics.Topics.ReplicationFactor": Values([1, 1, -1], unusual=[0, -2, 2, 4]),
     "CreateTopics.Topics.Assignments": Values(
-        [0], unusual=[[{"PartitionIndex": 0, "BrokerIds": [1]}]]
+        [0], malformed=[[{"PartitionIndex": 0, "BrokerIds": [1]}]]
     ),
     "CreateTopics.Topics.Configs": Values([0, 0, 1, 2]),
     "CreatePartitions.Topics.Assignments": Values([None, 1]),
     "Count": Values([3, 3, 4], unusual=[0, -1, 2]),
     "BrokerIds Replicas": Values(lambda state: [state.replicas()], unusual=[[9], [-1]]),
     # 0 is a preferred election, and 1 an unclean one.
-    "ElectionType": Values([0, 1], unusual=[2]),
+    "ElectionType": Values([0, 1], malformed=[2]),
     "ResponsePartitionLimit": Values([1, 2, 2000], unusual=[0, -1]),
     "Cursor": Values([None, None, 1]),
     "Dirs": Values([1]),
     "Path": Values(["<dir 1>"], unusual=["/missing", "", "relative"]),
     r"\w+Configs.Resources.ResourceType": Values(
-        lambda state: [state.next_resource()], unusual=[ConfigResource.UNKNOWN, 1, 64]
+        lambda state: [state.next_resource()], unusual=[ConfigResource.UNKNOWN], malformed=[1, 64]
     ),
     r"\w+Configs.Resources.ResourceName": Values(
         lambda state: RESOURCE_NAMES[state.resource], unusual=["", "$missing", "$no spaces"]
@@ -117,7 +120,8 @@ ADMIN = {
     ),
     "ConfigOperation": Values(
         [ConfigOperation.SET, ConfigOperation.SET, ConfigOperation.SET, ConfigOperation.DELETE],
-        unusual=[ConfigOperation.APPEND, ConfigOperation.SUBTRACT, 4],
+        unusual=[ConfigOperation.APPEND, ConfigOperation.SUBTRACT],
+        malformed=[4],
     ),
     "IncludeDocumentation": Values([False], unusual=[True]),
     "ResourceTypes": Values(
@@ -127,14 +131,15 @@ ADMIN = {
             [ConfigResource.BROKER, ConfigResource.BROKER_LOGGER],
             [ConfigResource.CLIENT_METRICS, ConfigResource.GROUP],
         ],
-        unusual=[[ConfigResource.UNKNOWN], [64]],
+        unusual=[[ConfigResource.UNKNOWN]],
+        malformed=[[64]],
     ),
     "Feature": Values(lambda state: ["unknown"] if state.version == 0 else FEATURES, unusual=[""]),
     "MaxVersionLevel": Values([0, 1, 2, 27], unusual=[-1, 99]),
     # 1 is an upgrade, 2 a safe downgrade, and 3 an unsafe one.
-    "UpgradeType": Values([1, 2, 3], unusual=[0, 4]),
+    "UpgradeType": Values([1, 2, 3], malformed=[0, 4]),
     # 1 stands for brokers, and 2 for controllers.
-    "EndpointType": Values([1], unusual=[0, 2, 3]),
+    "EndpointType": Values([1], unusual=[2], malformed=[0, 3]),
     "BrokerId ControllerId RemoveRaftVoter.VoterId": Values([9], unusual=[-1]),
     "VoterId": Values([1], unusual=[-1]),
     "VoterDirectoryId": Values([UNKNOWN_ID], unusual=[NIL_ID]),
@@ -143,43 +148,39 @@ ADMIN = {
     "Listeners.Host UserEndpoint.Host": Values(["localhost"], unusual=[""]),
     "Port": Values([1, 2], unusual=[0]),
     "ClusterId": Values([None, CLUSTER_ID], unusual=["other"]),
-    "NodeId": Values([-1, 1], unusual=[9]),
-    r"ClientSoftware\w+": Values(["compat"], unusual=["", "no spaces"]),
+    "NodeId": Values([-1, 1], malformed=[9]),
+    r"ClientSoftware\w+": Values(["compat"], malformed=["", "no spaces"]),
     "DescribeQuorum.Topics DescribeQuorum.Topics.Partitions": Values([1]),
-    "DescribeQuorum.Topics.TopicName": Values(["__cluster_metadata"], unusual=["$a"]),
+    "DescribeQuorum.Topics.TopicName": Values(["__cluster_metadata"], malformed=["$a"]),
     "ClientInstanceId": Values(
         lambda state: state.last_seen("ClientInstanceId", NIL_ID), unusual=[NIL_ID]
     ),
     "SubscriptionId": Values(lambda state: state.last_seen("SubscriptionId", 0), unusual=[0]),
-    "CompressionType": Values([0], unusual=[1, 9]),
-    "Metrics AuthBytes": Values(["0x"], unusual=["0x0102"]),
+    "CompressionType": Values([0], unusual=[1], malformed=[9]),
+    "Metrics AuthBytes": Values(["0x"], malformed=["0x0102"]),
 }
 
 SECURITY = {
     "ResourceType": Values(
         [AclResource.TOPIC, AclResource.TOPIC, AclResource.GROUP, AclResource.TRANSACTIONAL_ID],
-        unusual=[
-            AclResource.UNKNOWN,
-            AclResource.ANY,
-            AclResource.CLUSTER,
-            AclResource.DELEGATION_TOKEN,
-            AclResource.USER,
-            9,
-        ],
+        unusual=[AclResource.CLUSTER, AclResource.DELEGATION_TOKEN, AclResource.USER],
+        malformed=[AclResource.UNKNOWN, AclResource.ANY, 9],
     ),
     "ResourceTypeFilter": Values(
         [AclResource.ANY, AclResource.ANY, AclResource.TOPIC, AclResource.GROUP],
-        unusual=[AclResource.UNKNOWN, 9],
+        unusual=[AclResource.UNKNOWN],
+        malformed=[9],
     ),
     "ResourceName": Values(["$a", "$g", "$x", "$", "*"], unusual=["", "kafka-cluster"]),
     "ResourceNameFilter": Values([None, None, "$a", "*"], unusual=[""]),
     "ResourcePatternType": Values(
         [Pattern.LITERAL, Pattern.PREFIXED],
-        unusual=[Pattern.UNKNOWN, Pattern.ANY, Pattern.MATCH, 9],
+        malformed=[Pattern.UNKNOWN, Pattern.ANY, Pattern.MATCH, 9],
     ),
     "PatternTypeFilter": Values(
         [Pattern.ANY, Pattern.MATCH, Pattern.LITERAL, Pattern.PREFIXED],
-        unusual=[Pattern.UNKNOWN, 9],
+        unusual=[Pattern.UNKNOWN],
+        malformed=[9],
     ),
     "Principal": Values(["User:alice", "User:*"], unusual=["", "alice", "Group:a", "User:"]),
     "PrincipalFilter": Values([None, "User:alice"], unusual=["", "alice"]),
@@ -187,25 +188,19 @@ SECURITY = {
     "HostFilter": Values([None, "*"], unusual=[""]),
     "Creations.Operation": Values(
         list(range(Operation.ALL, Operation.IDEMPOTENT_WRITE + 1)),
-        unusual=[
-            Operation.UNKNOWN,
-            Operation.ANY,
-            Operation.CREATE_TOKENS,
-            Operation.DESCRIBE_TOKENS,
-            Operation.TWO_PHASE_COMMIT,
-            99,
-        ],
+        unusual=[Operation.CREATE_TOKENS, Operation.DESCRIBE_TOKENS, Operation.TWO_PHASE_COMMIT],
+        malformed=[Operation.UNKNOWN, Operation.ANY, 99],
     ),
     "Creations.PermissionType": Values(
         [Permission.DENY, Permission.ALLOW, Permission.ALLOW],
-        unusual=[Permission.UNKNOWN, Permission.ANY, 9],
+        malformed=[Permission.UNKNOWN, Permission.ANY, 9],
     ),
     # In filters, 1 matches any operation or permission.
-    "Operation PermissionType": Values([1, 1, 2, 3], unusual=[0, 99]),
+    "Operation PermissionType": Values([1, 1, 2, 3], unusual=[0], malformed=[99]),
     "EntityType": Values(["user", "client-id"], unusual=["ip", "", "other"]),
     "EntityName Match": Values(["$u", "$v", None], unusual=["", "192.0.2.1"]),
     # 0 matches the given name, 1 the default entity, and 2 any name.
-    "MatchType": Values([0, 1, 2], unusual=[3]),
+    "MatchType": Values([0, 1, 2], malformed=[3]),
     "Ops.Key": Values(
         [
             "producer_byte_rate",
@@ -220,9 +215,9 @@ SECURITY = {
     "Deletions Renewers": Values([0, 1]),
     "SaslHandshake.Mechanism": Values(["PLAIN"], unusual=["", "OTHER"]),
     # 1 is SCRAM-SHA-256, and 2 is SCRAM-SHA-512.
-    "Mechanism": Values([1, 2], unusual=[0, 3]),
+    "Mechanism": Values([1, 2], unusual=[0], malformed=[3]),
     "Iterations": Values([4096, 16384], unusual=[4095, 16385, -1]),
-    "Salt SaltedPassword": Values(["0x0102"], unusual=["0x"]),
+    "Salt SaltedPassword": Values(["0x0102"], malformed=["0x"]),
     r"\w*PrincipalType": Values(["User"], unusual=["Group", ""]),
     r"\w*PrincipalName": Values(["alice", "alice", "bob"], unusual=[""]),
     r"MaxLifetimeMs \w+PeriodMs": Values(
@@ -238,10 +233,10 @@ SHARE_GROUPS = {
     ),
     "AcknowledgementBatches": Values(
         lambda state: [0, 1] if state.member.session_epoch else [0],
-        unusual=[[{"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [1]}]],
+        malformed=[[{"FirstOffset": 0, "LastOffset": 0, "AcknowledgeTypes": [1]}]],
     ),
-    "FirstOffset": Values([0, 0, 1], unusual=[-1, 100]),
-    "LastOffset": Values([1, 1, 2], unusual=[-1, 0, 100]),
+    "FirstOffset": Values([0, 0, 1], malformed=[-1, 100]),
+    "LastOffset": Values([1, 1, 2], malformed=[-1, 0, 100]),
     "AcknowledgeTypes": Values(
         [
             [Acknowledge.ACCEPT],
@@ -250,50 +245,56 @@ SHARE_GROUPS = {
             [Acknowledge.REJECT],
             [Acknowledge.ACCEPT, Acknowledge.RELEASE],
         ],
-        unusual=[[Acknowledge.GAP], [Acknowledge.RENEW], [5], [-1]],
+        unusual=[[Acknowledge.GAP], [Acknowledge.RENEW]],
+        malformed=[[5], [-1]],
     ),
     # With several partitions, Apache Kafka returns the records of those that it has loaded first.
     "ShareFetch.Topics ShareFetch.Topics.Partitions ShareFetch.MinBytes": Values([1]),
-    "ShareFetch.Topics.TopicId": Values(["<id $a>"], unusual=[NIL_ID, UNKNOWN_ID]),
-    "ShareFetch.Topics.Partitions.PartitionIndex": Values([0], unusual=[-1, 9]),
-    "MaxRecords BatchSize": Values([1, 2, 500], unusual=[0]),
+    "ShareFetch.Topics.TopicId": Values(["<id $a>"], unusual=[UNKNOWN_ID], malformed=[NIL_ID]),
+    "ShareFetch.Topics.Partitions.PartitionIndex": Values([0], malformed=[-1, 9]),
+    "MaxRecords BatchSize": Values([1, 2, 500], malformed=[0]),
     # 0 acquires whole batches, and 1 observes the limit of records.
-    "ShareAcquireMode": Values([0, 1], unusual=[2]),
+    "ShareAcquireMode": Values([0, 1], malformed=[2]),
     "IsRenewAck ShutdownApplication Terminating": Values([False], unusual=[True]),
     "StateEpoch StartOffset DeliveryCompleteCount DeliveryCount": Values(
-        [0, 1, 2], unusual=[-1, -2, 100]
+        [0, 1, 2], unusual=[-1, 100], malformed=[-2]
     ),
     # 0 is available, 1 acquired, 2 acknowledged, and 4 archived.
-    "DeliveryState": Values([0, 2, 4], unusual=[1, 9]),
+    "DeliveryState": Values([0, 2, 4], malformed=[1, 9]),
 }
 
 STREAMS_GROUPS = {
     "Topology": Values(lambda state: [None if state.member.epoch else 1]),
-    "Topology.Epoch TopologyEpoch EndpointInformationEpoch": Values([0], unusual=[1, -1]),
+    "Topology.Epoch TopologyEpoch EndpointInformationEpoch": Values(
+        [0], unusual=[1], malformed=[-1]
+    ),
     "Subtopologies": Values([1]),
-    "SubtopologyId": Values(["0"], unusual=["1", ""]),
+    "SubtopologyId": Values(["0"], unusual=["1"], malformed=[""]),
     "Subtopologies.SourceTopics": Values(
         [["$a"]], unusual=[["$a", "$b"], ["$missing"], ["__consumer_offsets"], ["$no spaces"]]
     ),
     "Subtopologies.SourceTopicRegex RepartitionSinkTopics": Values([[]], unusual=[["$b"]]),
     "StateChangelogTopics": Values(
         lambda state: [state.changelogs],
-        unusual=[[{"Name": "$c", "Partitions": 1}], [{"Name": "$no spaces"}]],
+        unusual=[[{"Name": "$no spaces"}]],
+        malformed=[[{"Name": "$c", "Partitions": 1}]],
     ),
     "RepartitionSourceTopics": Values(
         [0], unusual=[[{"Name": "$b"}], [{"Name": "$b", "Partitions": 5}]]
     ),
-    "CopartitionGroups": Values([0], unusual=[[{"SourceTopics": [0]}], [{"SourceTopics": [5]}]]),
+    "CopartitionGroups": Values(
+        [0], unusual=[[{"SourceTopics": [0]}]], malformed=[[{"SourceTopics": [5]}]]
+    ),
     "ActiveTasks": Values(
         lambda state: [state.member.owned],
-        unusual=[
+        malformed=[
             [{"SubtopologyId": "0", "Partitions": [9]}],
             [{"SubtopologyId": "9", "Partitions": [0]}],
         ],
     ),
     "StandbyTasks WarmupTasks": Values([0], unusual=[[{"SubtopologyId": "0", "Partitions": [0]}]]),
     "ProcessId ClientTags.Key ClientTags.Value": Values(
-        lambda state: [state.member.name], unusual=[""]
+        lambda state: [state.member.name], malformed=[""]
     ),
     "UserEndpoint ClientTags TaskOffsets TaskEndOffsets": Values(on_join(None, 1)),
     "Nodes GlobalStores": Values([0]),
@@ -306,7 +307,7 @@ GROUP_MEMBERS = {
     ),
     "Groups Members Transactions Markers": Values([1]),
     # 0 is a group, 1 a transaction, and 2 a share partition.
-    "KeyType": Values([0, 1], unusual=[2, 3]),
+    "KeyType": Values([0, 1], malformed=[2, 3]),
     "OffsetFetch.Groups.MemberId": Values(
         lambda state: [None, state.member.id], unusual=["unknown"]
     ),
@@ -314,35 +315,37 @@ GROUP_MEMBERS = {
         lambda state: [member.id for member in state.members[state.group]], unusual=["unknown"]
     ),
     r"\w+GroupHeartbeat.MemberId Share\w+.MemberId": Values(
-        lambda state: [state.member.id or state.member.name], unusual=["", "unknown"]
+        lambda state: [state.member.id or state.member.name], unusual=["unknown"], malformed=[""]
     ),
     "MemberId": Values(lambda state: [state.member.id], unusual=["", "unknown"]),
     # A member leaves with the epoch -1, or with -2 if it is static and will return.
     r"\w+Heartbeat.MemberEpoch": Values(
         lambda state: [state.member.epoch] * 12 + [-1],
-        unusual=lambda state: [*near(state.member.epoch), -2, -3],
+        unusual=lambda state: [*near(state.member.epoch), -2],
+        malformed=[-3],
     ),
     r"GenerationId\w* MemberEpoch": Values(
         lambda state: [state.member.epoch or -1], unusual=lambda state: near(state.member.epoch)
     ),
     "GroupInstanceId InstanceId": Values(
-        lambda state: [state.member.instance], unusual=["static", "other", ""]
+        lambda state: [state.member.instance], unusual=["static", "other"], malformed=[""]
     ),
     "SessionTimeoutMs": Values([600_000], unusual=[0, 1000, 2 * HOUR_MS]),
     "JoinGroup.RebalanceTimeoutMs": Values([600_000]),
-    "RebalanceTimeoutMs": Values([600_000], unusual=[-1]),
-    "ProtocolType": Values(["consumer"], unusual=["connect", ""]),
+    "RebalanceTimeoutMs": Values([600_000], malformed=[-1]),
+    "ProtocolType": Values(["consumer"], unusual=["connect"], malformed=[""]),
     "Protocols": Values([1]),
-    "Protocols.Name ProtocolName": Values(["range"], unusual=["other", ""]),
-    "Protocols.Metadata": Values([SUBSCRIPTION], unusual=["0x", "0x000000000000ffffffff"]),
-    "Assignment": Values([ASSIGNMENT], unusual=["0x", "0x01"]),
+    "Protocols.Name ProtocolName": Values(["range"], unusual=["other"], malformed=[""]),
+    "Protocols.Metadata": Values([SUBSCRIPTION], malformed=["0x", "0x000000000000ffffffff"]),
+    "Assignment": Values([ASSIGNMENT], unusual=["0x"], malformed=["0x01"]),
     "SubscribedTopicNames": Values(
         on_join(["$a"], ["$a"], ["$a", "$b"], ["$c"]), unusual=[[], [""], ["$missing"]]
     ),
     "SubscribedTopicRegex": Values([None], unusual=["$.*", "", "("]),
     "ServerAssignor": Values(on_join(None, "range", "range"), unusual=["uniform", "other", ""]),
     "ConsumerGroupHeartbeat.TopicPartitions": Values(
-        lambda state: [state.member.owned], unusual=[[{"TopicId": "<id $a>", "Partitions": [0, 9]}]]
+        lambda state: [state.member.owned],
+        malformed=[[{"TopicId": "<id $a>", "Partitions": [0, 9]}]],
     ),
     "Fetch.RackId": Values([""], unusual=["a"]),
     "RackId Reason": Values([None], unusual=["a", ""]),
@@ -356,13 +359,13 @@ GROUP_MEMBERS = {
 }
 
 PRODUCERS = {
-    "InitProducerId.TransactionalId": Values(lambda state: [state.producer.name], unusual=[""]),
+    "InitProducerId.TransactionalId": Values(lambda state: [state.producer.name], malformed=[""]),
     "Produce.TransactionalId": Values(
         lambda state: [state.producer.name if state.producer.id != -1 else None],
-        unusual=["", "$missing"],
+        malformed=["", "$missing"],
     ),
     r"\w*TransactionalId": Values(
-        lambda state: [state.producer.name or "$x"], unusual=["", "$missing"]
+        lambda state: [state.producer.name or "$x"], unusual=["$missing"], malformed=[""]
     ),
     "TransactionalIds": Values([["$x"], TRANSACTIONS], unusual=[[""]]),
     r"\w*ProducerId": Values(lambda state: [state.producer.id], unusual=[-1, 999_999]),
@@ -371,30 +374,30 @@ PRODUCERS = {
     ),
     "TransactionTimeoutMs": Values([600_000, 900_000], unusual=[0, -1, HOUR_MS]),
     "CoordinatorEpoch": Values([0], unusual=[-1]),
-    "TransactionVersion": Values([0, 1, 2], unusual=[-1, 3]),
+    "TransactionVersion": Values([0, 1, 2], malformed=[-1, 3]),
     "ProducerIdFilters": Values(lambda state: [[], [state.producer.id]]),
     "DurationFilter": Values([-1], unusual=[HOUR_MS, -2]),
     "TransactionalIdPattern": Values([None, "$x", ".*"], unusual=["", "(", "x"]),
-    "Acks": Values([-1, -1, 1], unusual=[0, 2, -2]),
-    "Records": Values(lambda state: [[state.batch()]]),
+    "Acks": Values([-1, -1, 1], unusual=[0, 2], malformed=[-2]),
+    "Records": Values(lambda state: [[state.batch()]], malformed=[None, []]),
 }
 
 PARTITIONS = {
     "[tT]imeoutMs": Values([3000]),
-    "ReplicaId": Values([-1], unusual=[-2, 9]),
+    "ReplicaId": Values([-1], malformed=[-2, 9]),
     "ShareFetch.MaxWaitMs": Values([80]),
-    "MaxWaitMs": Values([0], unusual=[-1, 1]),
-    "MinBytes": Values([0, 1], unusual=[-1]),
-    r"\w*MaxBytes": Values([1 << 20], unusual=[0, 1, 150, -1]),
-    "IsolationLevel": Values([0, 1], unusual=[2]),
+    "MaxWaitMs": Values([0], unusual=[1], malformed=[-1]),
+    "MinBytes": Values([0, 1], malformed=[-1]),
+    r"\w*MaxBytes": Values([1 << 20], unusual=[0, 1, 150], malformed=[-1]),
+    "IsolationLevel": Values([0, 1], malformed=[2]),
     "SessionId": Values(lambda state: [state.fetch_session.id], unusual=[0, 999_999]),
     "SessionEpoch": Values(
         lambda state: [state.fetch_session.epoch, -1],
         unusual=lambda state: near(state.fetch_session.epoch),
     ),
     "ForgottenTopicsData": Values([0, 0, 0, 0, 1]),
-    "LastFetchedEpoch": Values([-1], unusual=[0, 1, -2]),
-    r"\w*LeaderEpoch": Values([-1, 0, 0], unusual=[1, -2]),
+    "LastFetchedEpoch": Values([-1], malformed=[0, 1, -2]),
+    r"\w*LeaderEpoch": Values([-1, 0, 0], unusual=[1], malformed=[-2]),
     "Offset FetchOffset CommittedOffset": Values([0, 0, 1, 2, 4], unusual=[-1, -2, 100]),
     "Timestamp": Values(
         [Timestamp.LATEST, Timestamp.EARLIEST, Timestamp.MAX, 0, TIME_MS + 1, TIME_MS + 11],
@@ -402,16 +405,16 @@ PARTITIONS = {
             Timestamp.EARLIEST_LOCAL,
             Timestamp.LATEST_TIERED,
             Timestamp.EARLIEST_PENDING_UPLOAD,
-            -7,
             9 * TIME_MS,
         ],
+        malformed=[-7],
     ),
     "DeleteTopics.Topics.TopicId Metadata.Topics.TopicId": Values(
-        [NIL_ID], unusual=["<id $a>", UNKNOWN_ID]
+        [NIL_ID], malformed=["<id $a>", UNKNOWN_ID]
     ),
     "Name Topic TopicName": Values(lambda state: [state.next_topic()], unusual=BAD_TOPICS),
     "TopicId": Values(
-        lambda state: [f"<id {state.next_topic()}>"], unusual=[NIL_ID, "<old id $a>"]
+        lambda state: [f"<id {state.next_topic()}>"], unusual=["<old id $a>"], malformed=[NIL_ID]
     ),
     "TopicNames": Values(
         lambda state: [[state.next_topic()]], unusual=[[name] for name in BAD_TOPICS]

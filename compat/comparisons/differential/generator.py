@@ -4,7 +4,8 @@ A step is one request, with its number, API, version, node and user. A sequence 
 
 1. Fixed steps create two topics, and the configs and ACLs that later steps need.
 2. Random steps follow, whose APIs are weighted by a theme. Each field first gets one of its usual
-   values from fields.py. Some requests then get one mutation: an unusual value in one field.
+   values from fields.py. Some requests then get one mutation: an unusual or a malformed value in
+   one field. In the second case, the step has the mark `is_malformed`.
 3. Fixed steps read the state of the cluster, which reveals differences that no response has shown.
 
 Most requests are only valid with ids and epochs that the broker has assigned. The generator
@@ -161,11 +162,12 @@ class Origin(NamedTuple):
 
 
 class Mutation(NamedTuple):
-    """A field of the current request, with the unusual values that it can get."""
+    """A field of the current request, with the other values that it can get."""
 
     struct: dict
     name: str
-    values: list
+    unusual: list
+    malformed: list
 
 
 class Generator:
@@ -208,6 +210,7 @@ class Generator:
         self.partitions = None
         self.resources = None
         self.mutations = []
+        self.is_malformed = False
         self.next_sequences = {}  # those of the producer if its batches are accepted
 
         # The values of preceding fields, on which later fields depend.
@@ -338,6 +341,8 @@ class Generator:
         step = self._step(api, deepcopy(request), self.version, node)
         if self._chance(self._login_probability(api)):
             step["user"] = "alice"
+        if self.is_malformed:
+            step["is_malformed"] = True
 
         self.origins[str(step["n"])] = Origin(step, self.member, self.producer)
         return step
@@ -354,6 +359,7 @@ class Generator:
         self.resources = itertools.cycle(self._shuffled(CONFIG_RESOURCES))
         self.resource = ConfigResource.TOPIC
         self.mutations = []
+        self.is_malformed = False
         self.next_sequences = {}
 
         # A consumer owns partitions and a streams member owns tasks. Neither fits into the
@@ -373,7 +379,9 @@ class Generator:
 
         if self.mutations and self._chance(0.3):
             mutation = self.random.choice(self.mutations)
-            mutation.struct[mutation.name] = self.random.choice(mutation.values)
+            value = self.random.choice(mutation.unusual + mutation.malformed)
+            mutation.struct[mutation.name] = value
+            self.is_malformed = value in mutation.malformed
 
         # Without assignments, the controllers would place the partitions on different brokers.
         may_place_partitions = len(self.nodes) > 1 and api in ("CreateTopics", "CreatePartitions")
@@ -402,7 +410,7 @@ class Generator:
         return 0.3 if self.has_authorizer else 0
 
     def _struct(self, specs, path, layout):
-        """Returns a struct with usual values, and adds the unusual ones to `mutations`."""
+        """Returns a struct with usual values, and adds the others to `mutations`."""
         struct = {}
         for spec in specs:
             if not layout.includes(spec["versions"]):
@@ -412,19 +420,23 @@ class Generator:
             values = values_of(f"{path}.{name}", element_type(spec))
             usual = self._candidates(values.usual)
             unusual = self._candidates(values.unusual)
+            malformed = list(values.malformed)
             if not usual:
                 continue
 
             value = self._field_value(spec, f"{path}.{name}", layout, usual)
             struct[name] = value
 
-            # Any list can be empty or repeat an entry, and any nullable field can be null.
+            # Any list can be empty or repeat an entry, and any nullable field can be null. Clients
+            # send no repeated entries, and no entries with empty lists.
             if value and isinstance(value, list):
-                unusual += [[], [*value, value[0]]]
+                is_nested = "." in path
+                (malformed if is_nested else unusual).append([])
+                malformed.append([*value, value[0]])
             if layout.includes(spec.get("nullableVersions")):
                 unusual.append(None)
-            if unusual:
-                self.mutations.append(Mutation(struct, name, unusual))
+            if unusual or malformed:
+                self.mutations.append(Mutation(struct, name, unusual, malformed))
         return struct
 
     def _candidates(self, values):
@@ -555,7 +567,7 @@ class Generator:
 
     def batch(self):
         """Returns the arguments of `encode_batch` for the current producer and partition, and adds
-        the unusual ones to `mutations`.
+        the others to `mutations`.
         """
         batch = {
             "count": self.random.choice([1, 2, 3]),
@@ -564,13 +576,12 @@ class Generator:
             "timestamp": TIME_MS + self.random.choice([0, 10, 20]),
             "attributes": self.random.choice([0, 0, GZIP]),
         }
-        unusual = {
+        unusual = {"size": [5000], "key": [False], "timestamp": [-1, 9 * TIME_MS]}
+        malformed = {
             "count": [0],
-            "size": [5000],
-            "key": [False],
-            "timestamp": [-1, -5, 9 * TIME_MS],
+            "timestamp": [-5],
             "attributes": [0, LOG_APPEND_TIME, TRANSACTIONAL, CONTROL, DELETE_HORIZON],
-            "defect": DEFECTS,
+            "defect": list(DEFECTS),
         }
 
         producer = self.producer
@@ -581,9 +592,12 @@ class Generator:
             if producer.name:
                 batch["attributes"] |= TRANSACTIONAL
             unusual["epoch"] = [producer.epoch - 1, producer.epoch + 1]
-            unusual["sequence"] = [0, -1, sequence + 1, sequence - batch["count"]]
+            unusual["sequence"] = [0, sequence + 1, sequence - batch["count"]]
+            malformed["sequence"] = [-1]
 
-        self.mutations += [Mutation(batch, name, values) for name, values in unusual.items()]
+        for name in unusual | malformed:
+            mutation = Mutation(batch, name, unusual.get(name, []), malformed.get(name, []))
+            self.mutations.append(mutation)
         return batch
 
 
