@@ -12,20 +12,16 @@ import os
 import random
 import re
 import shutil
-import subprocess
 import time
 
 import pytest
 
+from compat.comparisons.cluster.load import KEPT, Load
 from compat.lib import previous
-from compat.lib.beside import PATIENCE, Beside
-from compat.lib.build import java_classes
 from compat.lib.cluster.base import COMBINED, Node
 from compat.lib.cluster.mixed import MixedCluster
 from compat.lib.consumer_protocol import PROMPT
-from compat.lib.harness import ToolTimeout, eventually, expect
-from compat.lib.jvm import java_command
-from compat.lib.paths import COMPARISONS
+from compat.lib.harness import eventually, expect
 from compat.lib.replicas import ASSIGNMENT, BROKERS, expect_same_bytes, power_cut
 
 ROUNDS = int(os.environ.get("ROLLING_ROUNDS", "1"))
@@ -39,15 +35,6 @@ SETTINGS = {
     # minutes.
     "leader.imbalance.check.interval.seconds": "2",
     **{key: str(value) for key, value in PROMPT.items()},
-}
-# The clients have started when none of them has a longer gap than this.
-STEADY_PAUSE_MS = 1500
-# Configs of a topic that is compacted all the time.
-KEPT = {
-    "cleanup.policy": "compact",
-    "segment.ms": 2000,
-    "min.cleanable.dirty.ratio": 0.01,
-    "max.compaction.lag.ms": 2000,
 }
 
 
@@ -70,96 +57,6 @@ ENDS = {
 }
 
 
-class Load(Beside):
-    """The process of the clients."""
-
-    def __init__(self, ctx, nodes, topics, protocol="consumer"):
-        self.out_path = ctx.work_dir / "load.out"
-        command = java_command(
-            "-Xmx256m",
-            "-cp",
-            java_classes("rolling", COMPARISONS / "cluster" / "java"),
-            "Load",
-            ",".join(node.bootstrap for node in nodes),
-            *topics,
-            protocol,
-        )
-        self.process = subprocess.Popen(
-            command,
-            stdin=subprocess.PIPE,
-            stdout=open(self.out_path, "wb"),  # noqa: SIM115
-            stderr=open(ctx.work_dir / "load.err", "wb"),  # noqa: SIM115
-        )
-        ctx.processes.append(self)
-        self.steps = 0
-        self.recreated = 0
-
-    def output_matches(self, pattern):
-        return re.findall(pattern, self.out_path.read_text(), re.MULTILINE)
-
-    def faults(self):
-        """Returns the errors of the clients, followed by the reasons for aborted transactions,
-        which may explain them.
-        """
-        faults = self.output_matches("^fault .*$")[:20]
-        return (
-            "\n".join(faults + self.output_matches("^aborted because .*$")[-20:]) if faults else ""
-        )
-
-    def step(self, name, kinds):
-        """Ends a step and reports the longest interruption of each kind of client. `kinds` are the
-        kinds of the brokers during the step.
-        """
-        pauses = self.pauses_ms()
-        print(
-            f"{name}: " + ", ".join(f"{client} {ms} ms" for client, ms in sorted(pauses.items())),
-            flush=True,
-        )
-        expect(not self.faults(), f"{name}: {self.faults()}")
-        recreated = self.output_matches("^recreated producer .*$")[self.recreated :]
-        self.recreated += len(recreated)
-        expect("kafka" in kinds or not recreated, f"{name}: {recreated}")
-
-    def wait_until_steady(self):
-        eventually(
-            lambda: max(self.pauses_ms().values()) < STEADY_PAUSE_MS,
-            "all clients make progress",
-            timeout_s=60,
-            interval_s=2,
-        )
-
-    def pauses_ms(self):
-        """Returns the longest interruption since the last call, by kind of client."""
-        self._send_line("step")
-        self.steps += 1
-        eventually(
-            lambda: len(self.output_matches("^step.*\n")) == self.steps,
-            "the clients report the step",
-        )
-        return {
-            client: int(ms)
-            for client, ms in re.findall(r"(\w+)=(\d+)", self.output_matches("^step.*$")[-1])
-        }
-
-    def end(self):
-        self._send_line("end")
-        try:
-            self.process.wait(PATIENCE * 60)
-        except subprocess.TimeoutExpired:
-            raise ToolTimeout(
-                f"the clients do not stop\n{self.out_path.read_text()[-3000:]}"
-            ) from None
-        expect(
-            self.process.returncode == 0 and not self.faults(),
-            self.faults() or self.out_path.read_text()[-3000:],
-        )
-        print(f"{self.output_matches('^ended .*$')[0]}", flush=True)
-
-    def _send_line(self, line):
-        self.process.stdin.write(f"{line}\n".encode())
-        self.process.stdin.flush()
-
-
 class Rolling:
     """A cluster with clients, whose nodes are replaced one by one."""
 
@@ -174,9 +71,10 @@ class Rolling:
         cluster.wait_for_broker_count(len(BROKERS))
         self.brokers, self.controllers = cluster.brokers, cluster.controllers
         self.topics = [self._topic("written"), self._topic("copied"), self._topic("kept", KEPT)]
-        self.load = Load(
-            ctx, self.brokers, self.topics, "classic" if release and release < "4.0" else "consumer"
-        )
+        addresses = [node.bootstrap for node in self.brokers]
+        protocol = "classic" if release and release < "4.0" else "consumer"
+        self.load = Load(ctx.work_dir, addresses, self.topics, protocol)
+        ctx.processes.append(self.load)
         self.wait_in_sync(self.brokers[0])
         self.load.wait_until_steady()
 

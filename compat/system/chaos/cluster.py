@@ -22,12 +22,14 @@ from compat.lib.harness import CheckFailed, eventually, expect
 from compat.lib.jvm import ToolJvm
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
-from compat.system.chaos.network import BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT, Host
+from compat.system.chaos.network import BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT, TLS_PORT, Host
 
 CONTROLLERS = 3
 REPLICAS = 3
 # The directory of a topic in the store ends with a dash and its id.
 TOPIC_ID_SUFFIX_LENGTH = 23
+# Topics with compaction or a short retention have names with this prefix.
+CLEANED_PREFIX = "cleaned-"
 METADATA_DIRECTORY = "__cluster_metadata-0"
 SETTINGS = {
     **history.SETTINGS,
@@ -124,6 +126,15 @@ class ChaosNode(Node):
     def bootstrap(self):
         return f"{self.name}:{self.port}"
 
+    @property
+    def tls_address(self):
+        """Address of the listener for real clients, which exists if the plan observes nodes."""
+        return f"{self.name}:{TLS_PORT}"
+
+    def client_listeners(self):
+        with_tls = {"SSL": self.tls_address} if self.cluster.plan.observed else {}
+        return super().client_listeners() | with_tls
+
     def properties(self):
         properties = super().properties()
         if not self.cluster.plan.is_realistic:
@@ -170,6 +181,9 @@ class ChaosCluster(Cluster):
         self.settings |= {**(WITH_JAVA if has_java else {}), **plan.overrides}
         self.recovery_timeout_s = RECOVERY_WITH_JAVA_TIMEOUT_S if has_java else RECOVERY_TIMEOUT_S
 
+        if plan.observed:
+            # Nothing deletes the records of the checker, so many segments would look like a leak.
+            self.settings["log.roll.ms"] = "600000"
         if plan.is_durable:
             self.settings["log.flush.interval.messages"] = "1"
         if plan.is_tiered:
@@ -183,6 +197,7 @@ class ChaosCluster(Cluster):
             yesterday = ["env", f"LD_PRELOAD={toolchains.libfaketime()}", "FAKETIME=-1d"]
             self.authority = inter_node.Authority(directory, "cluster", yesterday)
             self.settings.update(inter_node.settings(self.authority))
+            self.settings["listener.security.protocol.map"] += ",SSL:SSL"
 
     def start(self, *format_options):
         # The nodes are created here, so that close() also releases their disks after a failure.
@@ -319,14 +334,14 @@ class ChaosCluster(Cluster):
         return True
 
     def expect_identical_replicas(self):
-        """Compares the logs byte by byte, except for the internal topics, which each replica
-        compacts at different times.
+        """Compares the logs byte by byte, except for the topics that each replica compacts or
+        deletes at different times.
         """
 
         def are_identical():
             compared_bytes = 0
             for name, state in _partitions(self._metadata(self.brokers[0])).items():
-                if name.startswith("__"):
+                if name.startswith(("__", CLEANED_PREFIX)):
                     continue
 
                 replicas = [self[node_id] for node_id in state["ReplicaNodes"]]
@@ -389,6 +404,10 @@ class ChaosCluster(Cluster):
             }
             for count in range(1, REPLICAS)
         ]
+        self.create_topics(topics)
+
+    def create_topics(self, topics):
+        """`topics` are the entries of a CreateTopics request."""
         with closing(Connection(self.schemas, self.brokers[0].bootstrap)) as connection:
             created = connection.call("CreateTopics", 7, {"Topics": topics})["Topics"]
         expect(

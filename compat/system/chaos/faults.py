@@ -56,6 +56,11 @@ class Fault:
     # The reason why this machine cannot inject the fault.
     unavailable: str = None
 
+    @property
+    def restarts(self):
+        """Whether the fault may end the process of a node."""
+        return self.effect in (Effect.CRASH, Effect.DATA_LOSS) or self.name in ("stop", "replace")
+
 
 FAULTS = {}
 

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from compat.lib import build
 
 CLIENTS = "10.0.0.254"
-BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT = 9092, 9093, 9094
+BROKER_PORT, CONTROLLER_PORT, INTERNAL_PORT, TLS_PORT = 9092, 9093, 9094, 9095
 
 _tables = itertools.count()
 

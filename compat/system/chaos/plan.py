@@ -30,6 +30,9 @@ class Plan(_Stored):
     is_durable: bool = False
     # Whether the topics of the clients use tiered storage, with a local retention of a few seconds.
     is_tiered: bool = False
+    # Ids of Ottla nodes that no fault restarts, so that leaks can accumulate. If there are any,
+    # real clients run beside the checker, and the run measures these nodes (endurance.py).
+    observed: list = field(default_factory=list)
     # Names of the faults to inject. Empty means all that apply to the cluster.
     faults: list = field(default_factory=list)
     longest_fault_s: float = 12
@@ -50,4 +53,6 @@ class Report(_Stored):
     operations: dict = field(default_factory=dict)
     # Longest time from the end of a round of faults until all replicas were in sync.
     longest_recovery_s: float = 0
+    # The measurements of endurance.py, each with its figures by name.
+    samples: list = field(default_factory=list)
     findings: list = field(default_factory=list)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from compat.lib import history
 from compat.lib.beside import PATIENCE
-from compat.system.chaos import network, sandbox
+from compat.system.chaos import endurance, network, sandbox
 from compat.system.chaos.cluster import REPLICAS, ChaosCluster
 from compat.system.chaos.faults import FAULTS
 from compat.system.chaos.plan import Plan, Report
@@ -68,6 +68,8 @@ def check(cluster, report):
     else:
         cluster.expect_identical_replicas()
 
+    report.findings += endurance.drifts(report.samples)
+
 
 def run_clients_with_faults(cluster, report):
     """Returns the result of the history checker."""
@@ -75,7 +77,10 @@ def run_clients_with_faults(cluster, report):
     def inject(clients, chance, end):
         schedule = Schedule(cluster, report, chance)
         try:
-            schedule.run(clients, end)
+            if cluster.plan.observed:
+                endurance.run(schedule, clients, end)
+            else:
+                schedule.run(clients, end)
             # The final reads fetch all records of the run within a fixed time.
             if cluster.plan.client_kbit:
                 network.remove_client_limit()

@@ -25,7 +25,11 @@ class Sandbox:
         assert os.geteuid() == 0, (
             "fault injection requires root, to create namespaces and to mount file systems"
         )
+        # The run has no access to the package registries.
         toolchains.fault_injection()
+        if plan.observed:
+            toolchains.python_interpreter()
+
         self.directory = directory
         directory.mkdir(parents=True)
         plan.save(directory / "plan.json")

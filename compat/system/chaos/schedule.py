@@ -116,6 +116,9 @@ class Schedule:
             if fault.effect != Effect.NETWORK and other.effect != Effect.NETWORK:
                 busy += victims
 
+        if fault.restarts:
+            busy += [self.cluster[node_id] for node_id in self.plan.observed]
+
         nodes = self.cluster.nodes.values()
         return [node for node in nodes if node not in busy and node.kind in fault.kinds]
 

@@ -31,6 +31,11 @@ CLUSTERS = {
     "durable": {"kinds": ["ottla"] * 3, "is_durable": True},
     "mixed": {"kinds": ["ottla", "ottla", "kafka"]},
     "rolling": {"kinds": ["ottla"] * 3, "is_rolling": True},
+    "endurance": {
+        "kinds": ["ottla", "kafka", "ottla", "ottla", "kafka", "ottla", "ottla"],
+        "is_realistic": True,
+        "observed": [1, 4],
+    },
     "kafka": {"kinds": ["kafka"] * 3},
 }
 COLUMNS = (
@@ -164,6 +169,7 @@ class Table:
         self.operations = 0
         self.findings = 0
         self.notes = set()
+        self.samples = {}  # by seed
 
     def print_heading(self):
         print_row(*COLUMNS)
@@ -182,6 +188,9 @@ class Table:
             len(report.findings),
             listed(report.faults),
         )
+
+        if report.samples:
+            self.samples[run.plan.seed] = report.samples
 
         # A run that was aborted has no history, and its time does not count.
         if operations:
@@ -207,6 +216,10 @@ class Table:
             self.findings,
             listed(self.faults),
         )
+        for seed, samples in self.samples.items():
+            print(f"\nseed {seed}:")
+            for name in samples[0]:
+                print(f"{name}: " + ", ".join(f"{sample[name]:g}" for sample in samples))
         print("", *sorted(self.notes), sep="\n")
 
 

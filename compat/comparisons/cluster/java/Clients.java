@@ -5,8 +5,10 @@ import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Factory for the clients of one cluster. */
+/** Factory for the clients of one cluster. A system property client.KEY sets KEY in all of them. */
 record Clients(String bootstrap) {
+  private static final String PREFIX = "client.";
+
   KafkaProducer<String, String> producer(Map<String, Object> more) {
     return new KafkaProducer<>(with(more), new StringSerializer(), new StringSerializer());
   }
@@ -28,6 +30,11 @@ record Clients(String bootstrap) {
   private Map<String, Object> with(Map<String, Object> more) {
     Map<String, Object> settings = new HashMap<>(more);
     settings.put("bootstrap.servers", bootstrap);
+    for (String name : System.getProperties().stringPropertyNames()) {
+      if (name.startsWith(PREFIX)) {
+        settings.put(name.substring(PREFIX.length()), System.getProperty(name));
+      }
+    }
     return settings;
   }
 }
