@@ -60,7 +60,7 @@ CMD ["/etc/kafka/docker/run"]
 
 FROM $BASE AS strimzi
 LABEL org.opencontainers.image.title=Ottla org.opencontainers.image.licenses=Apache-2.0 \
-      org.opencontainers.image.description="A Kafka-compatible broker for Strimzi's operator"
+      org.opencontainers.image.description="A Kafka-compatible broker for Strimzi's operator (preview)"
 COPY --from=build /image/ottla /usr/bin/ottla
 COPY --from=build /image/usr/share/doc/ottla /usr/share/doc/ottla
 COPY docker/strimzi /

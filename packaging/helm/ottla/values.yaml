@@ -119,7 +119,7 @@ rack:
   label: topology.kubernetes.io/zone
 
 tiered:
-  # For example s3://bucket/prefix. The credentials come from env, envFrom or the service account.
+  # Tiered storage is a preview. For example s3://bucket/prefix. The credentials come from env, envFrom or the service account.
   url: ""
 
 balancing:

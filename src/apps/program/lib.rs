@@ -274,7 +274,7 @@ enum Command {
     Version,
     #[command(flatten)]
     Cluster(ottla_commands::Command),
-    /// Show the state of tiered storage, check its objects, and restore topics from them.
+    /// Show the state of tiered storage (preview), check its objects, and restore topics from them.
     #[command(after_help = tier::EXAMPLES)]
     Tier(tier::Tier),
 }

@@ -173,6 +173,6 @@ config_defs! { REMOTE for Broker:
     REMOTE_LOG_STORAGE_SYSTEM_ENABLE
         "remote.log.storage.system.enable" Boolean = "false",
         Any, Medium ReadOnly Used,
-        "Enables tiered storage. Controllers need it, too. `ottla.tiered.url` changes the default \
-         to `true`.";
+        "Enables tiered storage, which is a preview. Controllers need it, too. `ottla.tiered.url` \
+         changes the default to `true`.";
 }

@@ -288,8 +288,8 @@ config_defs! { OTTLA for Broker:
     OTTLA_TIERED_URL
         "ottla.tiered.url" String = null,
         NonEmpty, Medium ReadOnly Used,
-        "Enables tiered storage, and sets the place of the remote segments: `s3://bucket/prefix`, \
-         `gs://bucket/prefix`, `az://container/prefix` or `file:///path`.";
+        "Enables tiered storage, which is a preview, and sets the place of the remote segments: \
+         `s3://bucket/prefix`, `gs://bucket/prefix`, `az://container/prefix` or `file:///path`.";
 
     OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS
         "ottla.unclean.recovery.timeout.ms" Long = "300000",
