@@ -141,10 +141,10 @@ admission *arguments:
 containers:
     compat/run -m "containers and not outside"
 
-# Run each fuzzer for this number of seconds.
-fuzz seconds="60":
+# Run each fuzzer, or the named one, for this number of seconds.
+fuzz seconds="60" name="*":
     cp Cargo.lock fuzz/
-    for target in $(ls fuzz/fuzz_targets); do cargo +nightly fuzz run "${target%.rs}" -- -max_total_time={{ seconds }} || exit; done
+    for target in $(cd fuzz/fuzz_targets && ls {{ name }}.rs); do cargo +nightly fuzz run "${target%.rs}" -- -max_total_time={{ seconds }} || exit; done
 
 # Compare the instructions per request with benches/count.json.
 count *arguments:
@@ -203,5 +203,6 @@ sign *arguments:
 publish path *arguments:
     packaging/publish "$@"
 
-# Run everything except the audit. This takes hours and needs root.
-full: check test test-small test-portable test-other-members simulate-nightly count compat-full upstream containers bench-smoke fuzz
+# Test one packaged binary with all checks, and write docs/qualification.md. This takes more than a day and needs root. See `--help`.
+qualify *arguments:
+    python3 -B packaging/qualify "$@"

@@ -1,4 +1,4 @@
-# The recipes of `just full` and the audit of the dependencies, as parallel jobs.
+# The slow checks and the audit of the dependencies, as parallel jobs.
 name: nightly
 
 on:

@@ -19,8 +19,20 @@ jobs:
   tests:
     uses: ./.github/workflows/ci.yml
 
+  qualification:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+          # The report names the last commit that has changed the sources.
+          fetch-depth: 0
+      - run: rustup toolchain install && cargo install --locked --debug "$JUST"
+      - run: just qualify --check
+
   packages:
-    needs: tests
+    needs: [tests, qualification]
     strategy:
       matrix:
         runner: [ubuntu-24.04, ubuntu-24.04-arm]

@@ -66,8 +66,8 @@ def test_recipes(ctx, path):
     docker.import_base(ctx)
     (port,) = free_ports(1)
     registry = f"localhost:{port}/example"
-    # test_targets.py covers `just binaries`.
-    packages, ran = ctx.work_dir / "packages", ["binaries", "package-test"]
+    # test_targets.py covers `just binaries`, and test_qualify.py `just qualify`.
+    packages, ran = ctx.work_dir / "packages", ["binaries", "qualify", "package-test"]
     env = {"PATH": path, "PACKAGES": str(packages), "DOCKER_BUILDKIT": "0", "COSIGN_PASSWORD": ""}
     # The workflow signs with its identity and a public transparency log instead.
     ctx.sh("cosign", "generate-key-pair", env=env)

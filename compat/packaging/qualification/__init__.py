@@ -1,0 +1,1 @@
+"""`just qualify`, and its step for the commands of the README."""
