@@ -385,7 +385,8 @@ config_defs! { GROUP_COORDINATORS for Broker:
     OFFSETS_LOAD_BUFFER_SIZE
         "offsets.load.buffer.size" Int = "5242880",
         AtLeast(1), High ReadOnly Used,
-        "Buffer in bytes with which `__consumer_offsets` is read at load.";
+        "Buffer in bytes with which `__consumer_offsets` is read at load. Ottla uses at most \
+         128 KiB.";
 
     OFFSETS_RETENTION_CHECK_INTERVAL_MS
         "offsets.retention.check.interval.ms" Long = "600000",
@@ -438,7 +439,8 @@ config_defs! { GROUP_COORDINATORS for Broker:
     SHARE_COORDINATOR_LOAD_BUFFER_SIZE
         "share.coordinator.load.buffer.size" Int = "5242880",
         AtLeast(1), High ReadOnly Used,
-        "Buffer in bytes with which `__share_group_state` is read at load.";
+        "Buffer in bytes with which `__share_group_state` is read at load. Ottla uses at most \
+         128 KiB.";
 
     SHARE_COORDINATOR_SNAPSHOT_UPDATE_RECORDS_PER_SNAPSHOT
         "share.coordinator.snapshot.update.records.per.snapshot" Int = "500",

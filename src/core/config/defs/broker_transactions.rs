@@ -49,7 +49,8 @@ config_defs! { TRANSACTIONS for Broker:
     TRANSACTION_STATE_LOG_LOAD_BUFFER_SIZE
         "transaction.state.log.load.buffer.size" Int = "5242880",
         AtLeast(1), High ReadOnly Used,
-        "Buffer in bytes with which the transaction log is read at load.";
+        "Buffer in bytes with which the transaction log is read at load. Ottla uses at most \
+         128 KiB.";
 
     TRANSACTION_STATE_LOG_MIN_ISR
         "transaction.state.log.min.isr" Int = "2",

@@ -31,6 +31,9 @@ const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 const NO_PRODUCER: i64 = -1;
 /// A log with fewer offsets is replayed in a single pass.
 const TWO_PASS_OFFSETS_MIN: i64 = 1000;
+/// Upper limit for the configured size of a read. Loads run on any of the blocking threads, and
+/// glibc keeps the freed buffer in the arena of each of them.
+const READ_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
@@ -100,7 +103,7 @@ pub(super) fn load<M: Machine>(
         // replays the later record that supersedes it.
         start: log.start_offset(),
         end,
-        read_bytes: options.load_buffer_bytes,
+        read_bytes: options.load_buffer_bytes.min(READ_BYTES_MAX),
     };
 
     let superseded = range.find_superseded::<M>()?;
@@ -495,10 +498,12 @@ mod tests {
         fn read(
             &self,
             offset: i64,
-            _: usize,
+            max_bytes: usize,
             into: &mut Vec<u8>,
         ) -> Result<(), CoordinatorLogError> {
             const BYTES: usize = 5000;
+            assert!(max_bytes <= READ_BYTES_MAX, "the buffer is too large");
+
             into.clear();
             if let Some(start) = self.starts.get(offset as usize) {
                 let rest = &self.bytes[*start..];

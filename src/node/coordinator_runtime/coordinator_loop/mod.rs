@@ -73,7 +73,7 @@ pub struct LoopOptions {
     pub codec: Codec,
     /// How long a response waits for its records to be committed.
     pub commit_timeout: Duration,
-    /// Size of a read during the load.
+    /// Maximum size of a read during the load. A larger batch is still read completely.
     pub load_buffer_bytes: usize,
 }
 
