@@ -9,12 +9,17 @@ import sys
 import threading
 import time
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 RECORDS_PER_S = 200
 # The first records wait for connections and for a producer id.
 WARM_UP_S = 3
 TIMEOUT_S = 60
+LEADER_CHANGES = (
+    KafkaError.NOT_LEADER_FOR_PARTITION,
+    KafkaError.LEADER_NOT_AVAILABLE,
+    KafkaError.OFFSET_NOT_AVAILABLE,
+)
 
 
 def produce(settings, topic, count):
@@ -29,13 +34,25 @@ def produce(settings, topic, count):
     producer.flush(TIMEOUT_S)
 
 
+def end_offset(consumer, partition):
+    """Leaders still move after a recovery, and librdkafka does not retry this request."""
+    deadline = time.monotonic() + TIMEOUT_S
+    while True:
+        try:
+            return consumer.get_watermark_offsets(partition, TIMEOUT_S)[1]
+        except KafkaException as error:
+            if error.args[0].code() not in LEADER_CHANGES or time.monotonic() > deadline:
+                raise
+            time.sleep(0.1)
+
+
 def consumer_at_end(settings, topic):
     consumer = Consumer(settings | {"group.id": "latency", "enable.auto.commit": False})
     indexes = consumer.list_topics(topic, TIMEOUT_S).topics[topic].partitions
 
     partitions = [TopicPartition(topic, index) for index in indexes]
     for partition in partitions:
-        _, partition.offset = consumer.get_watermark_offsets(partition, TIMEOUT_S)
+        partition.offset = end_offset(consumer, partition)
     consumer.assign(partitions)
     return consumer
 
