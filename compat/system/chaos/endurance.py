@@ -5,9 +5,11 @@ The run has periods of faults. After each, the cluster recovers and is measured:
 and reads records at a fixed rate. The Java clients run all the time, and must see no error.
 """
 
+import re
 import statistics
 import subprocess
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from compat.comparisons.cluster.load import KEPT, Load
@@ -23,6 +25,10 @@ CLIENT_HOST = 200
 # A figure drifts if its median in the last third of the run exceeds that in the first third by this
 # factor. The latency depends on the other processes of the machine.
 GROWTH_MAX = {"memory": 1.25, "descriptors": 1.25, "p99": 2}
+# The descriptors may also grow by this number, because a controller has about 20 more connections
+# while it is active.
+DESCRIPTORS_BY_ROLE = 24
+SEGMENT_FILE = re.compile(r"/\d{20}\.(log|index|timeindex|txnindex)$")
 
 # The topics of the Java clients, and that of the measurement, with their configs.
 LOAD_TOPICS = {"written": {}, "copied": {}, f"{CLEANED_PREFIX}kept": KEPT}
@@ -49,7 +55,7 @@ def run(schedule, checker, end):
         for node_id, pid in pids.items():
             assert cluster[node_id].process.pid == pid, f"node {node_id} was restarted"
             sample[f"memory of node {node_id} in MiB"] = _anonymous_memory_mib(pid)
-            sample[f"descriptors of node {node_id}"] = len(list(Path(f"/proc/{pid}/fd").iterdir()))
+            sample[f"descriptors of node {node_id}"] = _descriptors(pid)
         print(sample, flush=True)
         schedule.report.samples.append(sample)
 
@@ -65,7 +71,10 @@ def drifts(samples):
         values = [sample[name] for sample in samples]
         early = statistics.median(values[:third])
         late = statistics.median(values[-third:])
-        if late > early * GROWTH_MAX[name.split()[0]]:
+
+        kind = name.split()[0]
+        margin = DESCRIPTORS_BY_ROLE if kind == "descriptors" else 0
+        if late > max(early * GROWTH_MAX[kind], early + margin):
             findings.append(f"the {name} has grown from {early:g} to {late:g}")
 
     return findings
@@ -106,6 +115,20 @@ def _new_topic(name, configs):
         "ReplicationFactor": REPLICAS,
         "Configs": [{"Name": key, "Value": str(value)} for key, value in configs.items()],
     }
+
+
+def _descriptors(pid):
+    """Counts the descriptors, except one for each file of an existing segment. The number of
+    segments grows in the topics without retention.
+    """
+    targets = []
+    for link in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):
+            targets.append(str(link.readlink()))
+
+    # The target of a deleted file has a suffix, and does not match.
+    segment_files = {target for target in targets if SEGMENT_FILE.search(target)}
+    return len(targets) - len(segment_files)
 
 
 def _anonymous_memory_mib(pid):
