@@ -143,6 +143,7 @@ containers:
 
 # Run each fuzzer, or the named one, for this number of seconds.
 fuzz seconds="60" name="*":
+    command -v cargo-fuzz || cargo install --locked --debug --root target/tools cargo-fuzz@0.13.2
     cp Cargo.lock fuzz/
     for target in $(cd fuzz/fuzz_targets && ls {{ name }}.rs); do cargo +nightly fuzz run "${target%.rs}" -- -max_total_time={{ seconds }} || exit; done
 

@@ -18,19 +18,59 @@ class Step(NamedTuple):
     summary: str | None = None
     # The number of matches that the report shows, from the end.
     summary_lines: int = 1
-    minutes_max: int = 60
+    # The limit for a step that hangs. On two cores, most steps need less than an hour.
+    minutes_max: int = 120
 
+
+TARGET = "x86_64-unknown-linux-gnu"
+# The other targets of a release. Their files are only built.
+CROSS_TARGETS = ("aarch64-unknown-linux-gnu", "x86_64-apple-darwin", "aarch64-apple-darwin")
+
+# These two scripts copy their programs into the directory $0.
+BUILD_CANDIDATE = f"""
+    packaging/install-tools
+    packaging/build {TARGET} --release
+    cp --remove-destination target/{TARGET}/release/ottla "$0"
+"""
+BUILD_HELPERS = """
+    cargo build --quiet --release -p ottla-checker -p ottla-bench-driver
+    cp --update --remove-destination target/release/{ottla-checker,bench-driver} "$0"
+"""
 
 PYTEST = r"^=+ (.*\d+ passed.*?) in \d"
-# The integration tests are the largest suite. The other lines have fewer than 100 tests.
-CARGO_TEST = r"^test result: \w+\. (\d{3,} passed; \d+ failed)"
+TEST_COUNT = r"^\d+ passed, \d+ failed$"
 
-README_MODULE = "compat/packaging/qualification/test_readme.py"
-SOURCE_BUILD_MODULE = "compat/packaging/containers/test_source_build.py"
+# These modules compile the broker several times, and are steps of their own.
+LONG_MODULES = {
+    "deliberate-bugs": "compat/comparisons/protocol/test_deliberate_bugs.py",
+    "image-from-source": "compat/packaging/containers/test_source_build.py",
+    "readme": "compat/packaging/qualification/test_readme.py",
+    "targets": "compat/packaging/packages/test_targets.py",
+}
 # The directories that need more than an hour, with their number of steps.
 PARTS = {"operations": 4, "cluster": 2, "kubernetes": 3, "tiered": 2}
 # The checks of these directories run one at a time.
 SERIAL = ("console", "kubernetes", "containers", "packages", "testing")
+
+# Builds the candidate again, with other paths for the repository and for the crates.
+REBUILD = f"""
+    other=$(mktemp -d)
+    trap 'rm -rf "$other"' EXIT
+    cp -r "${{CARGO_HOME:-$HOME/.cargo}}" "$other/cargo"
+    git clone . "$other/clone"
+    cd "$other/clone"
+    packaging/install-tools
+    CARGO_HOME=$other/cargo packaging/build {TARGET} --release
+    cmp target/{TARGET}/release/ottla "$OTTLA_BIN"
+"""
+
+# Disjoint patterns that select all of Apache Kafka's integration tests.
+UPSTREAM_PARTS = {
+    "core": r"^kafka\.",
+    "connect": r"^org\.apache\.kafka\.connect\.",
+    "streams": r"^org\.apache\.kafka\.streams\.",
+    "others": r"^(?!kafka\.|org\.apache\.kafka\.(connect|streams)\.)",
+}
 
 # All workloads of `benches/run steady`.
 STEADY_PARTS = [
@@ -60,19 +100,25 @@ def relative(pattern):
 
 def source_steps():
     """These test the source of the candidate, not its binary."""
-    yield Step("ci", "env -u OTTLA_BIN .ci/run", r"^\d+ passed, \d+ failed$", minutes_max=90)
-    yield Step("readme", f"compat/run -m '' {README_MODULE}", PYTEST)
-    yield Step("rust-portable", "just test-portable", CARGO_TEST)
-    yield Step(
-        "image-from-source", f"compat/run -m '' {SOURCE_BUILD_MODULE}", PYTEST, minutes_max=120
-    )
+    yield Step("ci", "env -u OTTLA_BIN .ci/run", TEST_COUNT, minutes_max=90)
+    yield Step("rebuild", REBUILD)
+    yield Step("rust-portable", "just test-portable")
+    yield Step("audit", "just audit")
+    for name, module in LONG_MODULES.items():
+        yield Step(name, f"compat/run -m '' {module}", PYTEST)
 
+    for target in CROSS_TARGETS:
+        binaries = f"$OTTLA_BIN target/{target}/release/ottla"
+        package = f"packaging/release --out $WORK/files-{target} --binary {binaries}"
+        yield Step(f"files-{target}", f"packaging/build {target} --release; {package}")
+
+    # The first call compiles the simulator, which must not count as its CPU time.
+    simulate = "just simulate --help; just simulate --from $SEED"
     # 33 minutes on two cores leave a margin for an hour of CPU time.
     hour = r"^\d+ seeds, .* (?:[6-9]\d|\d{3,})\.\d CPU minutes, .*"
     for number in range(1, 7):
-        yield Step(f"simulation-{number}", "just simulate --from $SEED --minutes 33 --jobs 2", hour)
-    twice = "just simulate --from $SEED --minutes 10 --twice"
-    yield Step("simulation-twice", twice, r"^\d+ seeds, .*")
+        yield Step(f"simulation-{number}", f"{simulate} --minutes 33 --jobs 2", hour)
+    yield Step("simulation-twice", f"{simulate} --minutes 10 --twice", r"^\d+ seeds, .*")
 
     for path in relative("fuzz/fuzz_targets/*.rs"):
         target = Path(path).stem
@@ -84,7 +130,7 @@ def compat_steps():
     for directory in relative("compat/[!t]*/*/"):
         name = Path(directory).name
         modules = relative(f"{directory}/test_*.py")
-        modules = [path for path in modules if path not in (README_MODULE, SOURCE_BUILD_MODULE)]
+        modules = [path for path in modules if path not in LONG_MODULES.values()]
         options = "-m ''" if name in SERIAL else "-m 'not alone and not outside' -n 3"
 
         count = PARTS.get(name, 1) if modules else 0
@@ -103,18 +149,20 @@ def compat_steps():
 
 def campaign_steps():
     runs = r"^Runs: (.*)\. Reports"
-    yield Step("upstream-1", r"just upstream --out $WORK/upstream '^kafka\.'", runs)
-    yield Step("upstream-2", "just upstream --out $WORK/upstream --resume", runs)
+    for name, pattern in UPSTREAM_PARTS.items():
+        command = f"just upstream --out $WORK/upstream-{name} {shlex.quote(pattern)}"
+        yield Step(f"upstream-{name}", command, runs)
 
     requests = r"^seed \d+: .*?(\d+ requests, \d+ well-formed requests)"
     for number in range(1, 5):
         command = "just differential --seed $SEED --until 25000 --out $WORK/differential-$SEED"
         yield Step(f"differential-{number}", command, requests)
+    yield Step("admission", "just admission --seed $SEED", r"^seed \d+: (.*)")
 
     # A leak only shows in one long run.
     soak = "compat/system/chaos/soak --seed $SEED --clusters endurance --minutes 120"
-    figures = r"^(?:p99|memory|descriptors) .*"
-    yield Step("endurance", f"{soak} --client-kbit 100", figures, 5, minutes_max=160)
+    figures = r"^(?:\| total \|[^a-z]*|(?:p99|memory|descriptors) .*|\w+ was not injected)"
+    yield Step("endurance", f"{soak} --client-kbit 100", figures, 12, minutes_max=160)
 
     disks = [
         ("corruption-cluster-1", "CLUSTER_CORRUPTIONS=1000", "test_campaign"),
@@ -124,7 +172,7 @@ def campaign_steps():
     ]
     for name, size, module in disks:
         command = f"DISK_SEED=$SEED {size} compat/run -m '' compat/system/disks/{module}.py"
-        yield Step(name, command, PYTEST)
+        yield Step(name, f"echo {size}; {command}", rf"^{size}$|\d+ passed(?=.* in \d)", 2)
 
 
 def benchmark_steps():
@@ -132,10 +180,13 @@ def benchmark_steps():
     yield Step("benchmark-smoke", "just bench-smoke")
     yield Step("benchmark-count", "env -u OTTLA_BIN just count")
 
+    # The parts add their figures to one directory for each candidate.
+    out = "$WORK/bench-$(sha256sum <$OTTLA_BIN | cut -c-10)"
+    readme_rows = r"^(?:100 partitions|TLS|highest rate): .*"
     for index, workloads in enumerate(STEADY_PARTS):
         only = " ".join(f"--only {shlex.quote(name)}" for name in workloads)
-        command = f"just bench --out $WORK/bench {only}{' --add' if index else ''}"
-        yield Step(f"benchmark-steady-{index + 1}", command)
+        command = f"just bench --out {out} --add {only}"
+        yield Step(f"benchmark-steady-{index + 1}", command, readme_rows, 2)
 
 
 STEPS = [*source_steps(), *compat_steps(), *campaign_steps(), *benchmark_steps()]

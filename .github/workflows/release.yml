@@ -1,5 +1,5 @@
 # Runs the tests, and builds the files of a release with the recipes of the justfile. A tag such as v0.1.0 also creates a draft, which a
-# maintainer publishes. CONTRIBUTING.md describes the two variables of the repository.
+# maintainer publishes. docs/developing/publishing.md describes the two variables of the repository.
 name: release
 
 on:
@@ -43,8 +43,11 @@ jobs:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
+          fetch-depth: 0
       - run: rustup toolchain install && cargo install --locked --debug "$JUST" && packaging/install-tools
       - run: just binaries
+      - if: runner.arch == 'X64'
+        run: just qualify --check --binary target/x86_64-unknown-linux-gnu/release/ottla
       - run: just package --binary target/*-linux-gnu/release/ottla target/*-darwin/release/ottla
       - run: sudo env "PATH=$PATH" just package-test
       - run: just images --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"

@@ -11,6 +11,7 @@ pytestmark = [pytest.mark.ci, pytest.mark.ottla]
 STEPS = """
 from collections import namedtuple
 
+BUILD_CANDIDATE = BUILD_HELPERS = "true"
 Step = namedtuple("Step", "name command summary summary_lines minutes_max")
 STEPS = [
     Step("first", "test -e $WORK/works", None, 1, 1),
@@ -84,8 +85,14 @@ def test_the_report_applies_to_one_source(ctx):
     assert "commit these changes" in repository.qualify("first", rc=1).err
     repository.commit("fix")
     repository.qualify("first")
+    assert "first: failed before" in repository.qualify("--check", rc=1).err
+    repository.qualify("--explain", "the fix", "first")
     repository.qualify("--check")
     assert "failed before at" in repository.report()
+
+    repository.qualify("--check", "--binary", repository.root / "target/qualify/candidate/ottla")
+    other = repository.qualify("--check", "--binary", repository.root / "fix", rc=1)
+    assert "differs from the binary that was tested" in other.err
 
     repository.commit("Cargo.lock")
     assert "the sources have changed" in repository.qualify("--check", rc=1).err
