@@ -4,8 +4,9 @@ use axum::http::HeaderValue;
 use axum::response::Response;
 
 /// A page loads only its own files and sends data only to this node, even if a record or a name
-/// contains HTML.
-const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
+/// contains HTML. The hash is that of the import map in the console's `index.html`.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; \
+    script-src 'self' 'sha256-6ME4eYpbtcQvvQL1qhExw5bB1R5b77Bd5v5lc62PGDw='; style-src 'self'; \
     connect-src 'self'; img-src 'self' data:; font-src 'self'; base-uri 'none'; \
     form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
     trusted-types 'none'";

@@ -49,9 +49,15 @@ type Plot = import("uplot");
 type PlotOptions = import("uplot").Options;
 
 interface Window {
-  preact: typeof import("preact");
-  preactHooks: typeof import("preact/hooks");
   uPlot: typeof import("uplot");
+}
+
+declare module "*/preact.mjs" {
+  export * from "preact";
+}
+
+declare module "*/hooks.mjs" {
+  export * from "preact/hooks";
 }
 
 declare module "*/htm.module.js" {

@@ -1,17 +1,22 @@
 /**
  * Preact, its hooks and the `html` template tag.
  *
- * The ES module build of the hooks imports the bare name "preact", which needs an import map and
- * thereby an inline script. `index.html` therefore loads the UMD builds, which define two globals.
+ * The hooks import the bare name "preact", which the import map of `index.html` resolves.
  */
 
 import htm from "../vendor/htm/htm.module.js";
+import { h } from "../vendor/preact/preact.mjs";
 
-const { preact, preactHooks } = window;
-
-export const { h, render } = preact;
-export const { useEffect, useErrorBoundary, useId, useLayoutEffect, useMemo, useRef, useState } =
-  preactHooks;
+export { h, render } from "../vendor/preact/preact.mjs";
+export {
+  useEffect,
+  useErrorBoundary,
+  useId,
+  useLayoutEffect,
+  useMemo,
+  useRef,
+  useState,
+} from "../vendor/preact/hooks.mjs";
 
 export const html = htm.bind(h);
 
