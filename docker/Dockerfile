@@ -11,7 +11,7 @@ ARG BINARY
 # The builder without BuildKit runs every stage, so one stage handles both the source and a given binary.
 ARG BUILDER=${BINARY:+$BASE}
 
-FROM ${BUILDER:-rust:1.95.0-bookworm} AS build
+FROM ${BUILDER:-rust:1.100.1-bookworm} AS build
 ARG BINARY
 WORKDIR /src
 COPY . .

@@ -71,11 +71,8 @@ fuzz_target!(|data: &[u8]| {
 /// Returns the sample with bytes overwritten and inserted. Three bytes of input determine the
 /// position, the kind and the value of each change.
 fn changed(mut body: Vec<u8>, changes: &[u8]) -> Vec<u8> {
-    for change in changes.chunks_exact(3) {
-        let at = usize::from(change[0]);
-        let how = change[1];
-        let what = change[2];
-        let at = at % (body.len() + 1);
+    for &[at, how, what] in changes.as_chunks().0 {
+        let at = usize::from(at) % (body.len() + 1);
         match how % 4 {
             0 => body.insert(at, what),
             1 if at < body.len() => drop(body.remove(at)),

@@ -113,7 +113,7 @@ impl Story {
 /// Returns whether the partition of the topic is in the log directory with the index `dir`.
 fn lies_in(node: &Node, dir: usize, topic: &Topic) -> bool {
     node.log_dirs()[dir]
-        .join(format!("{}-0", &*topic.name))
+        .join(format!("{}-0", *topic.name))
         .exists()
 }
 

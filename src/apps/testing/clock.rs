@@ -29,7 +29,7 @@ impl AdvancedClock {
 
         let updated = self
             .ahead_ms
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, add);
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, add);
         match updated {
             Ok(_) => Ok(()),
             Err(_) => Err(Error(format!(

@@ -111,7 +111,7 @@ impl Request<'_> {
         let version = self.header.api_version;
         let header = ResponseHeader::new(key, version, self.header.correlation_id);
 
-        let encoded = ottla_wire::encode(key, version, response)?;
+        let encoded = ottla_wire::encode(version, response)?;
         Ok(encoded.with_header(header).into())
     }
 }

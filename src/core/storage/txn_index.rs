@@ -66,8 +66,8 @@ impl AbortedTxn {
             self.last_offset,
             self.last_stable_offset,
         ];
-        for (field, value) in fields.chunks_exact_mut(size_of::<i64>()).zip(values) {
-            field.copy_from_slice(&value.to_be_bytes());
+        for (field, value) in fields.as_chunks_mut().0.iter_mut().zip(values) {
+            *field = value.to_be_bytes();
         }
 
         out

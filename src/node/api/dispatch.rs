@@ -378,7 +378,7 @@ pub(super) fn run<Q: RequestBody, R: IntoResponse + Send + 'static>(
 
     let encode = move |response: R| {
         let Response { body, then } = response.into_response();
-        let encoded = body.map(|body| ottla_wire::encode(key, version, body));
+        let encoded = body.map(|body| ottla_wire::encode(version, body));
         match encoded.transpose() {
             Ok(body) => Response {
                 body: body.map(|body| body.with_header(header)),

@@ -160,7 +160,7 @@ impl Claim {
         let updated =
             self.memory
                 .free_bytes
-                .fetch_update(Ordering::AcqRel, Ordering::Acquire, subtract);
+                .try_update(Ordering::AcqRel, Ordering::Acquire, subtract);
 
         match updated {
             Ok(free_before) => Some(free_before),

@@ -50,7 +50,7 @@ impl PeerRequest for ActivityRequest<'_> {
 impl PeerResponseBody for ActivityResponse {
     const CHECKS_LENGTHS: bool = true;
 
-    fn decode_response(_key: i16, _version: i16, body: &mut Bytes) -> Result<Self, WireError> {
+    fn decode_response(_version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let error_code = body.try_get_i16().map_err(|_| WireError::Truncated)?;
         if body.len() > REPORT_BYTES_MAX {
             let reason = format!("report of {} bytes", body.len());
@@ -95,7 +95,7 @@ mod tests {
     fn round_trip(report: Report) -> Report {
         let body = encode_response(ErrorCode::None, report).unwrap();
         let mut bytes = body.into_bytes().unwrap();
-        let response = ActivityResponse::decode_response(KEY, VERSION, &mut bytes).unwrap();
+        let response = ActivityResponse::decode_response(VERSION, &mut bytes).unwrap();
         response.report
     }
 

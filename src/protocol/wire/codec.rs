@@ -1,9 +1,5 @@
 //! Decodes requests and encodes responses by API key and version.
 //!
-//! Most messages use the types of the kafka-protocol crate. Some versions are newer than that crate
-//! but have the encoding of an older version, which `request_encoded_as` and `response_encoded_as`
-//! return.
-//!
 //! kafka-protocol allocates memory for the element counts that a request announces, so
 //! `schema::check` first validates them against the size of the body.
 
@@ -11,7 +7,6 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 
 use super::header::is_flexible;
-use super::messages::{request_encoded_as, response_encoded_as};
 use super::writer::ResponseWriter;
 use super::{Body, WireError, schema};
 
@@ -26,25 +21,23 @@ pub trait RequestBody: Sized {
     /// validated before decoding.
     const CHECKS_LENGTHS: bool = false;
 
-    fn decode_body(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError>;
+    fn decode_body(version: i16, body: &mut Bytes) -> Result<Self, WireError>;
 }
 
 impl<T: Decodable> RequestBody for T {
-    fn decode_body(key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
-        T::decode(body, request_encoded_as(key, version)).map_err(WireError::malformed)
+    fn decode_body(version: i16, body: &mut Bytes) -> Result<Self, WireError> {
+        T::decode(body, version).map_err(WireError::malformed)
     }
 }
 
 /// Type of a response body that can be encoded. Also implemented by [`Body`], which is already
 /// encoded.
 pub trait ResponseBody: Sized {
-    fn encode_body(self, key: i16, version: i16) -> Result<Body, WireError>;
+    fn encode_body(self, version: i16) -> Result<Body, WireError>;
 }
 
 impl<T: Encodable> ResponseBody for T {
-    fn encode_body(self, key: i16, version: i16) -> Result<Body, WireError> {
-        let version = response_encoded_as(key, version);
-
+    fn encode_body(self, version: i16) -> Result<Body, WireError> {
         let size = self.compute_size(version).map_err(WireError::unencodable)?;
         if size > RESPONSE_BYTES_MAX {
             let reason = format!("it would have {size} bytes");
@@ -58,7 +51,7 @@ impl<T: Encodable> ResponseBody for T {
 }
 
 impl ResponseBody for Body {
-    fn encode_body(self, _key: i16, _version: i16) -> Result<Body, WireError> {
+    fn encode_body(self, _version: i16) -> Result<Body, WireError> {
         Ok(self)
     }
 }
@@ -67,7 +60,7 @@ impl ResponseBody for Body {
 pub struct EncodedResponse(pub Result<Body, WireError>);
 
 impl ResponseBody for EncodedResponse {
-    fn encode_body(self, _key: i16, _version: i16) -> Result<Body, WireError> {
+    fn encode_body(self, _version: i16) -> Result<Body, WireError> {
         self.0
     }
 }
@@ -78,12 +71,12 @@ pub fn decode<R: RequestBody>(key: i16, version: i16, mut body: Bytes) -> Result
     if !R::CHECKS_LENGTHS {
         schema::check(key, version, &body)?;
     }
-    R::decode_body(key, version, &mut body)
+    R::decode_body(version, &mut body)
 }
 
 /// Encodes the body of a response.
-pub fn encode<R: ResponseBody>(key: i16, version: i16, response: R) -> Result<Body, WireError> {
-    response.encode_body(key, version)
+pub fn encode<R: ResponseBody>(version: i16, response: R) -> Result<Body, WireError> {
+    response.encode_body(version)
 }
 
 /// Encodes a response that consists of the throttle time and an array of `count` results. Only one
@@ -103,7 +96,7 @@ pub fn encode_results(
     for result in results {
         encoded.clear();
         result
-            .encode(&mut encoded, response_encoded_as(key, version))
+            .encode(&mut encoded, version)
             .map_err(WireError::unencodable)?;
 
         size += encoded.len();
@@ -140,7 +133,7 @@ mod tests {
         let encode = |times: usize| {
             let response =
                 DescribeGroupsResponse::default().with_groups(vec![group.clone(); times]);
-            allocated(|| encode(15, 5, response))
+            allocated(|| encode(5, response))
         };
 
         assert!(encode(2).0.is_ok_and(|body| body.len() > 2 << 20));

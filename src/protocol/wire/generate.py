@@ -10,8 +10,8 @@ The jar is on Maven Central; `compat/lib/kafka-home.sh` downloads it to
 `compat/target/kafka-home/libs`. The output is:
 
 - schema/tables/: the structure of all requests and responses, for the validation of untrusted bytes
-- messages/generated/: the messages that kafka-protocol lacks or has only in older versions, and the
-  list of versions that are encoded like an older one
+- messages/generated/: the messages that kafka-protocol lacks or has only in older versions, and
+  those of ALWAYS_GENERATED
 
 Only facts are taken: field names, types, defaults, and the versions that have them.
 """
@@ -62,9 +62,14 @@ RUST = {
     "records": "Bytes",
 }
 
-# The APIs of the share coordinator have common code, so all of them are generated, even if
-# kafka-protocol has some.
-ALWAYS_GENERATED = re.compile("ShareGroupState")
+# The handlers use the generated types of these messages, even if kafka-protocol has them too. Some
+# have a private field, and others share structs with each other and with the coordinators.
+ALWAYS_GENERATED = re.compile(
+    r"ShareGroupState|^StreamsGroup|^ShareAcknowledge|^TxnOffsetCommit|^UnregisterController"
+    r"|^(AddRaftVoter|ApiVersions|BrokerHeartbeat|OffsetCommit|OffsetFetch)Request"
+    r"|^(ShareFetch|WriteTxnMarkers)Request"
+    r"|^(DeleteGroups|DescribeLogDirs|DescribeShareGroupOffsets)Response"
+)
 
 
 class SharedType(NamedTuple):
@@ -207,26 +212,6 @@ class Schema:
             names |= self.tagged_fields(self.fields_of(field) or [])
         return names
 
-    def encoding(self, version):
-        """Returns a value that is the same for versions with the same fields and encoding."""
-        return {
-            "is_flexible": version in self.flexible,
-            "fields": self._field_encodings(self.fields, version),
-        }
-
-    def _field_encodings(self, fields, version):
-        return [
-            {
-                "name": field["name"],
-                "type": field["type"],
-                "is_nullable": version in versions(field.get("nullableVersions")),
-                "is_tagged": version in versions(field.get("taggedVersions")),
-                "fields": self._field_encodings(self.fields_of(field) or [], version),
-            }
-            for field in fields
-            if version in versions(field["versions"])
-        ]
-
 
 def versions(text):
     """Parses a version range: `3+`, `0-7`, `2`, or `none`."""
@@ -350,52 +335,32 @@ def table_kind(type_name, name):
 
 
 def write_messages(folder, schemas, release, unstable):
-    """Writes the messages that the crate kafka-protocol cannot encode in all stable versions.
-
-    Other messages may have newer versions that are encoded like the last one in the crate. Each
-    such version gets an alias, which is an arm of a `match` that maps it to that older version.
+    """Writes the messages of ALWAYS_GENERATED, and those that the crate kafka-protocol cannot
+    encode in all stable versions.
     """
-    crate_version, crate_messages = kafka_protocol()
-    generated = []
-    aliases = {"request": [], "response": []}
-    for schema in schemas:
-        in_crate = crate_messages.get(schema.name)
-        if in_crate is None or ALWAYS_GENERATED.search(schema.name):
-            generated.append(schema)
-            continue
-
-        last_stable = schema.versions[-1] - 1 if schema.key in unstable else schema.versions[-1]
-        newer_versions = range(in_crate.last_version + 1, last_stable + 1)
-        if not crate_can_encode(schema, in_crate, newer_versions):
-            generated.append(schema)
-            continue
-
-        for version in newer_versions:
-            arm = f"({schema.key}, {version}) => {in_crate.last_version}, // {schema.api}"
-            aliases[schema.kind].append(arm)
+    crate_messages = kafka_protocol()
+    generated = [
+        schema
+        for schema in schemas
+        if ALWAYS_GENERATED.search(schema.name)
+        or not crate_can_encode(schema, crate_messages.get(schema.name), unstable)
+    ]
 
     modules = sorted({schema.module for schema in generated})
     for module in modules:
         write_module(folder, module, [schema for schema in generated if schema.module == module])
 
-    text = (
-        f"//! Messages of Apache Kafka {release} that kafka-protocol {crate_version} lacks or has"
-        " only in older versions. Written by\n//! `generate.py`.\n\n"
-    )
+    text = f"//! Messages of Apache Kafka {release}. Written by `generate.py`.\n\n"
     text += "".join(f"pub mod {module};\n" for module in modules)
     text += message_lists(generated)
-    for kind, arms in aliases.items():
-        text += alias_function(kind, arms)
     write(folder / "mod.rs", text)
 
 
-def crate_can_encode(schema, in_crate, newer_versions):
-    if in_crate.last_version < 0:
+def crate_can_encode(schema, in_crate, unstable):
+    last_stable = schema.versions[-1] - 1 if schema.key in unstable else schema.versions[-1]
+    if in_crate is None or in_crate.last_version < max(last_stable, 0):
         return False
 
-    crate_encoding = schema.encoding(in_crate.last_version)
-    if any(schema.encoding(version) != crate_encoding for version in newer_versions):
-        return False
     # Kafka can add a tagged field without a new version.
     return schema.tagged_fields(schema.fields) <= in_crate.field_names
 
@@ -421,21 +386,8 @@ generated_responses! {{
 """
 
 
-def alias_function(kind, arms):
-    arm_lines = "\n".join(arms)
-    return f"""
-/// Returns the latest version in kafka-protocol that has the same {kind} encoding as `version`.
-pub const fn {kind}_encoded_as(key: i16, version: i16) -> i16 {{
-    match (key, version) {{
-{arm_lines}
-_ => version,
-}}
-}}
-"""
-
-
 def kafka_protocol():
-    """Returns the version of the crate, and a CrateMessage for each name in its source code."""
+    """Returns a CrateMessage for each name in the source code of the crate."""
     command = ["cargo", "metadata", "--format-version", "1", "--manifest-path", HERE / "Cargo.toml"]
     metadata = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
     crate = next(package for package in metadata["packages"] if package["name"] == "kafka-protocol")
@@ -447,7 +399,7 @@ def kafka_protocol():
         impls = re.findall(r"impl Message for (\w+) \{\s*const VERSIONS.*max: (-?\d+) \}", text)
         for name, last_version in impls:
             messages[name] = CrateMessage(int(last_version), field_names)
-    return crate["version"], messages
+    return messages
 
 
 def response_of(request, generated):

@@ -265,7 +265,7 @@ impl PeerRequest for Action {
 impl PeerResponseBody for StatusResponse {
     const CHECKS_LENGTHS: bool = true;
 
-    fn decode_response(_key: i16, _version: i16, body: &mut Bytes) -> Result<Self, WireError> {
+    fn decode_response(_version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let error_code = body.try_get_i16().map_err(|_| WireError::Truncated)?;
         if body.len() > STATUS_BYTES_MAX {
             let reason = format!("status of {} bytes", body.len());

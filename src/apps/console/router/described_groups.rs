@@ -127,7 +127,7 @@ fn rewrite<R: PeerRequest<Response: ResponseBody>>(
     let mut response = read_response::<R>(version, Bytes::copy_from_slice(body))?;
     change(&mut response);
 
-    let encoded = response.encode_body(R::KEY, version)?;
+    let encoded = response.encode_body(version)?;
     let Some(bytes) = encoded.into_bytes() else {
         let why = "the response refers to a file";
         return Err(WireError::Unencodable(why.to_owned()));

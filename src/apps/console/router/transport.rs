@@ -275,7 +275,7 @@ impl UserTransport {
     fn client_id(&self) -> String {
         let write = Permission::new(Operation::Write, Resource::Topic);
         if self.declared.contains(&write) {
-            format!("{CLIENT_ID} ({})", &*self.ctx.connection.principal)
+            format!("{CLIENT_ID} ({})", *self.ctx.connection.principal)
         } else {
             CLIENT_ID.to_owned()
         }

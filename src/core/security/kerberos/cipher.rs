@@ -251,7 +251,7 @@ fn fold(label: &Label) -> Block {
 
     // The copies fill the least common multiple of both lengths.
     let mut copies = [0; LABEL_BYTES * BLOCK_BYTES];
-    for (index, copy) in (0..).zip(copies.chunks_exact_mut(LABEL_BYTES)) {
+    for (index, copy) in (0..).zip(copies.as_chunks_mut::<LABEL_BYTES>().0) {
         let rotation_bits = 13 * index % LABEL_BITS;
         let rotated = label >> rotation_bits | label << (LABEL_BITS - rotation_bits);
         copy.copy_from_slice(&rotated.to_be_bytes()[size_of::<u64>() - LABEL_BYTES..]);

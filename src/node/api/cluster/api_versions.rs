@@ -132,7 +132,7 @@ pub fn unsupported_version(key: i16) -> Option<Result<Body, WireError>> {
     let response = ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UnsupportedVersion.code())
         .with_api_keys(supported.into_iter().collect());
-    Some(ottla_wire::encode(key, 0, response))
+    Some(ottla_wire::encode(0, response))
 }
 
 /// Returns the API versions to advertise. For forwarded APIs, this is the range that both this node
@@ -289,7 +289,7 @@ mod tests {
         image.offset = 128;
         for version in 0..=4 {
             let apis = advertised(&listener(false), None);
-            let body = ottla_wire::encode(18, version, response(&image, apis, version));
+            let body = ottla_wire::encode(version, response(&image, apis, version));
             assert!(body.is_ok_and(|body| !body.is_empty()), "version {version}");
         }
     }

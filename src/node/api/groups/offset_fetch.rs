@@ -77,7 +77,7 @@ fn respond(
                 .map(|group| single_group_response(group, version))
                 .unwrap_or_default()
         };
-        EncodedResponse(ottla_wire::encode(api_key, version, response))
+        EncodedResponse(ottla_wire::encode(version, response))
     }
 }
 

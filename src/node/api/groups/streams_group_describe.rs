@@ -240,6 +240,6 @@ mod tests {
     #[test]
     fn the_error_for_the_longest_group_id_can_be_encoded() {
         let group = not_found("g".repeat(32_767), "g".repeat(32_767));
-        assert!(ottla_wire::encode(89, 1, response(vec![group])).is_ok());
+        assert!(ottla_wire::encode(1, response(vec![group])).is_ok());
     }
 }

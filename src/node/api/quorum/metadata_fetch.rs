@@ -189,7 +189,7 @@ fn with_endpoint(ctx: &Ctx, leader: Leader, response: FetchResponse) -> FetchRes
 
 /// Encodes a Fetch response. If that fails, the connection closes.
 fn encoded(ctx: &Ctx, response: FetchResponse) -> Response {
-    match ottla_wire::encode(ctx.api_key, ctx.api_version, response) {
+    match ottla_wire::encode(ctx.api_version, response) {
         Ok(body) => body.into(),
         Err(error) => {
             error!(%error, "failed to encode metadata log response");

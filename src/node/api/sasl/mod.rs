@@ -108,8 +108,8 @@ impl Logins {
         let delay_ms = config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
         // Two random UUIDs of 16 bytes each fill the secret.
         let mut decoy_secret = [0; 32];
-        for half in decoy_secret.chunks_exact_mut(16) {
-            half.copy_from_slice(Uuid::new_v4().as_bytes());
+        for half in decoy_secret.as_chunks_mut().0 {
+            *half = Uuid::new_v4().into_bytes();
         }
 
         // The listeners share one cache, so that a Kerberos authenticator cannot be replayed on

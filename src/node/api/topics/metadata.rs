@@ -234,7 +234,7 @@ fn count_and_encode(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedRe
             .record_codes(ctx.api_key, codes.chain([topic.error_code]));
     }
 
-    EncodedResponse(ottla_wire::encode(ctx.api_key, ctx.api_version, response)).into()
+    EncodedResponse(ottla_wire::encode(ctx.api_version, response)).into()
 }
 
 /// Builds the response from one image, so that a topic cannot appear between its authorization and

@@ -238,7 +238,7 @@ impl ServedDamage {
     pub fn clear_before(&self, end_offset: i64) -> bool {
         let clear = |offset| (offset < end_offset).then_some(Self::NONE);
         self.offset
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, clear)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, clear)
             .is_ok()
     }
 }

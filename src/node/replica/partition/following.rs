@@ -56,7 +56,7 @@ impl Partition {
     /// Returns the position for the next fetch from `leader`, or `None` if this node does not
     /// follow it.
     pub fn fetch_position(&self, leader: i32) -> Option<FetchPosition> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let Role::Follower {
             epoch,
             leader: current_leader,

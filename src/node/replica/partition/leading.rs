@@ -22,7 +22,7 @@ impl Partition {
     /// Returns an error if this node is not the leader, or if the replica is not assigned to the
     /// partition.
     pub fn check_replica(&self, replica_id: i32) -> Result<(), ReplicaError> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let isr = role.leadership()?.isr.lock();
         isr.check_replica(replica_id)
     }
@@ -35,7 +35,7 @@ impl Partition {
 
         self.throttled.as_leader()
             && self.cluster.throttles.sent.closed_until().is_some()
-            && !self.read_role().leadership().is_ok_and(is_in_sync)
+            && !self.role.read_briefly().leadership().is_ok_and(is_in_sync)
     }
 
     /// Returns the time until which the leader sends no records to a follower, because a move of
@@ -64,7 +64,7 @@ impl Partition {
         leader_end: i64,
         leader_epoch: i32,
     ) -> Result<(), ReplicaError> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         check_epoch(&role, leader_epoch)?;
         let leadership = role.leadership()?;
 
@@ -124,7 +124,7 @@ impl Partition {
     /// Returns whether a follower is in the ISR, and its last fetch had this offset. Another fetch
     /// with that offset then changes only the time at which the follower was last caught up.
     pub fn is_in_sync_at(&self, replica_id: i32, fetch_offset: i64) -> bool {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         role.leadership()
             .is_ok_and(|leadership| leadership.isr.lock().is_member_at(replica_id, fetch_offset))
     }
@@ -132,7 +132,7 @@ impl Partition {
     /// Requests the removal of followers that have fallen behind from the ISR. If all are in sync,
     /// expired tombstones may be removed again.
     pub(crate) fn check_isr(self: &Arc<Self>) {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let Role::Leader(leadership) = &*role else {
             return;
         };
@@ -159,7 +159,7 @@ impl Partition {
 
     /// Returns the pending ISR change, if there still is one.
     pub(crate) fn isr_change(&self) -> Option<AlterPartition> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let leadership = role.leadership().ok()?;
         leadership.isr.lock().request(self.id, &self.cluster.now())
     }
@@ -170,7 +170,7 @@ impl Partition {
         request: &AlterPartition,
         response: &AlterPartitionResult,
     ) -> IsrChangeResult {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let Role::Leader(leadership) = &*role else {
             return IsrChangeResult::Settled;
         };
@@ -253,7 +253,7 @@ impl Partition {
 
     /// Returns the lowest log start offset of all live replicas.
     pub fn low_watermark(&self) -> Result<i64, ReplicaError> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let leadership = role.leadership()?;
         let log_start = self.log.load().log_start_offset();
 
@@ -300,7 +300,7 @@ impl Partition {
     /// Returns the preferred read replica for a consumer in `rack`, or `None` if that is this one
     /// (KIP-392). The consumer can reach only brokers that have its `listener`.
     pub fn preferred_replica(&self, rack: &str, listener: &str, offset: i64) -> Option<i32> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let leadership = role.leadership().ok()?;
         if leadership.is_only_replica {
             return None;

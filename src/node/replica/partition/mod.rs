@@ -42,7 +42,7 @@ use ottla_storage::cleaner::CleanError;
 use ottla_storage::{
     AppendInfo, AppendOrigin, Blocking, Log, ProducerSummary, TransactionStart, VerificationGuard,
 };
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -51,7 +51,7 @@ use self::isr::{Isr, LeaderEnd};
 use self::purgatory::{
     Change, DelayedRequests, PartitionVersion, PartitionWatcher, Purgatory, Registration,
 };
-use self::role::{Leadership, Role, check_epoch};
+use self::role::{Leadership, Role, RoleLock, check_epoch};
 use self::stall::Stall;
 use crate::error::ReplicaError;
 use crate::log_dirs::dir_io::{DirIo, Queued, QueuedJobs, SubmittedJob};
@@ -82,7 +82,7 @@ pub struct Partition {
 
     /// Replaced when the replica moves to another log directory.
     log: ArcSwap<Log>,
-    role: RwLock<Role>,
+    role: RoleLock,
     /// Held while a follower applies a Fetch response, and taken after `role`. When the partition
     /// moves to another fetcher, both fetchers may have a response for the same offset.
     fetched_changes: Mutex<()>,
@@ -141,7 +141,7 @@ impl Partition {
             traffic: TrafficCounters::new(cluster.clock.clone()),
             cluster,
             log: ArcSwap::new(log),
-            role: RwLock::new(Role::Idle { epoch: NO_EPOCH }),
+            role: RoleLock::new(Role::Idle { epoch: NO_EPOCH }),
             fetched_changes: Mutex::new(()),
             waiters: Arc::new(Purgatory::default()),
             queued_jobs: QueuedJobs::default(),
@@ -194,11 +194,11 @@ impl Partition {
     }
 
     pub fn leader_epoch(&self) -> i32 {
-        self.read_role().epoch()
+        self.role.read_briefly().epoch()
     }
 
     pub fn is_leader(&self) -> bool {
-        self.read_role().leadership().is_ok()
+        self.role.read_briefly().leadership().is_ok()
     }
 
     /// Applies the partition's state from the metadata. Returns the leader if this node has started
@@ -412,7 +412,7 @@ impl Partition {
         log.reconcile(retained, now_ms)?;
 
         // Wait for a move that is replacing the log. Any other move starts its copy again.
-        let _role = self.read_role();
+        let _role = self.role.read_briefly();
         if Arc::ptr_eq(log, &self.log()) {
             Ok(())
         } else {
@@ -420,24 +420,17 @@ impl Partition {
         }
     }
 
-    /// Takes the read lock of `role` for a short time. Does not queue behind a pending write lock,
-    /// because the writer may be waiting for an append whose disk hangs, and the caller must not
-    /// wait for a disk.
-    fn read_role(&self) -> RwLockReadGuard<'_, Role> {
-        self.role.read_recursive()
-    }
-
     /// Returns an error if this node is not the leader or if the leader epoch of a request does not
     /// match.
     pub fn check_leader(&self, current_leader_epoch: i32) -> Result<(), ReplicaError> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         check_epoch(&role, current_leader_epoch)?;
         role.leadership().map(|_| ())
     }
 
     /// Like [`Partition::check_leader`], for requests that any replica may serve.
     pub fn check_epoch(&self, current_leader_epoch: i32) -> Result<(), ReplicaError> {
-        check_epoch(&self.read_role(), current_leader_epoch)
+        check_epoch(&self.role.read_briefly(), current_leader_epoch)
     }
 
     /// Like [`Self::append_blocking`], but appends in the order of the calls, and runs on the
@@ -602,7 +595,8 @@ impl Partition {
         self: &Arc<Self>,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
         let is_only_replica = self
-            .read_role()
+            .role
+            .read_briefly()
             .leadership()
             .is_ok_and(|leadership| leadership.is_only_replica);
         let end = self.log.load().log_end_offset();
@@ -641,7 +635,7 @@ impl Partition {
 
         // The append is still not on disk. Either this node is no longer the leader and the
         // records may have been truncated, or the sync has failed.
-        self.read_role().leadership()?;
+        self.role.read_briefly().leadership()?;
         Err(ReplicaError::Offline)
     }
 
@@ -674,7 +668,7 @@ impl Partition {
     /// Raises the high watermark after a configuration change. A new `min.insync.replicas` may
     /// permit this, and there may be no later append or fetch that would do it.
     pub(super) fn settings_changed(&self) {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let has_advanced = match role.leadership() {
             Ok(leadership) => self.raise_high_watermark(leadership),
             Err(_) => false,
@@ -743,7 +737,7 @@ impl Partition {
 
     /// Whether all in-sync replicas have the appended records and everything before them.
     pub fn is_committed(&self, appended: &AppendInfo) -> Result<bool, ErrorCode> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let leadership = role.leadership().map_err(|error| error.code())?;
         if appended.leader_epoch < leadership.since {
             // Another node was the leader in between and may have replaced the records.

@@ -62,7 +62,7 @@ impl Partition {
     /// Returns an error until the high watermark reaches the start of this leader epoch. Before
     /// that, clients could see offsets go backwards.
     pub fn check_offsets_available(&self) -> Result<(), ReplicaError> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         let leadership = role.leadership()?;
         if leadership.epoch_start > self.log.load().high_watermark() {
             return Err(ReplicaError::OffsetNotAvailable);
@@ -73,7 +73,7 @@ impl Partition {
     /// Reads from the log if this replica may serve the request. If the reader's log diverges from
     /// this one, the result contains the diverging epoch and no data.
     pub fn read(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
-        let role = self.read_role();
+        let role = self.role.read_briefly();
         check_epoch(&role, request.current_leader_epoch)?;
 
         // If the partition has no leader, reject the read: after a crash, the local high watermark

@@ -1,7 +1,7 @@
-//! Role of this node for a partition, and the check of leader epochs.
+//! Role of this node for a partition, its lock, and the check of leader epochs.
 
 use ottla_storage::Log;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RecursiveRwLock, RecursiveRwLockReadGuard, RecursiveRwLockWriteGuard};
 
 use super::NO_EPOCH;
 use super::isr::Isr;
@@ -22,6 +22,43 @@ pub(super) enum Role {
         leader: i32,
     },
     Leader(Leadership),
+}
+
+/// Reader-writer lock of a [`Role`], with two kinds of readers.
+pub(super) struct RoleLock {
+    /// Lets readers overtake a waiting writer.
+    role: RecursiveRwLock<Role>,
+    /// Held by a writer while it waits for `role`.
+    turnstile: Mutex<()>,
+}
+
+pub(super) type RoleGuard<'a> = RecursiveRwLockReadGuard<'a, Role>;
+
+impl RoleLock {
+    pub fn new(role: Role) -> Self {
+        Self {
+            role: RecursiveRwLock::new(role),
+            turnstile: Mutex::new(()),
+        }
+    }
+
+    /// Takes the read lock after any waiting writer, so that appends cannot starve a role change.
+    pub fn read(&self) -> RoleGuard<'_> {
+        drop(self.turnstile.lock());
+        self.role.read()
+    }
+
+    /// Takes the read lock for a short time. Does not queue behind a waiting writer, because the
+    /// writer may be waiting for an append whose disk hangs, and the caller must not wait for a
+    /// disk.
+    pub fn read_briefly(&self) -> RoleGuard<'_> {
+        self.role.read()
+    }
+
+    pub fn write(&self) -> RecursiveRwLockWriteGuard<'_, Role> {
+        let _turnstile = self.turnstile.lock();
+        self.role.write()
+    }
 }
 
 /// State of this node as the leader in one leader epoch.

@@ -93,7 +93,7 @@ impl Partition {
     /// Returns why this follower does not catch up, if it has repeated a step in the current leader
     /// epoch.
     pub fn stall(&self) -> Option<StallCause> {
-        let Role::Follower { epoch, .. } = *self.read_role() else {
+        let Role::Follower { epoch, .. } = *self.role.read_briefly() else {
             return None;
         };
 

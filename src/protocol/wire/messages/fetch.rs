@@ -123,7 +123,7 @@ impl FetchPartition {
 impl RequestBody for FetchRequest {
     const CHECKS_LENGTHS: bool = true;
 
-    fn decode_body(_key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
+    fn decode_body(version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let mut fields = Fields::new(body, version, version >= FLEXIBLE_FROM);
         fields.fetch_request(version).map_err(WireError::malformed)
     }

@@ -1,9 +1,7 @@
-//! Messages and versions that kafka-protocol lacks.
+//! Messages that do not use the types of kafka-protocol.
 //!
-//! `generate.py` compares Kafka's message schemas with kafka-protocol and writes the missing
-//! messages, one module per API. If a new version has the encoding of an older one, the type of
-//! kafka-protocol is used for it, and [`request_encoded_as`] and [`response_encoded_as`] return the
-//! older version.
+//! `generate.py` writes them from Kafka's message schemas, one module per API. It adds each message
+//! that kafka-protocol lacks, or has only in older versions.
 //!
 //! [`ProduceRequest`] and [`FetchRequest`] have their own decoders for performance, because they
 //! are the most frequent requests.
@@ -20,7 +18,6 @@ macro_rules! generated_requests {
         $(
             impl $crate::RequestBody for $module::$request {
                 fn decode_body(
-                    _key: i16,
                     version: i16,
                     body: &mut bytes::Bytes,
                 ) -> Result<Self, $crate::WireError> {
@@ -66,7 +63,6 @@ macro_rules! generated_responses {
             impl $crate::ResponseBody for $module::$response {
                 fn encode_body(
                     self,
-                    _key: i16,
                     version: i16,
                 ) -> Result<$crate::Body, $crate::WireError> {
                     super::encode_schema(&self, version).map($crate::Body::from)
@@ -75,7 +71,6 @@ macro_rules! generated_responses {
 
             impl $crate::peer_call::PeerResponseBody for $module::$response {
                 fn decode_response(
-                    _key: i16,
                     version: i16,
                     body: &mut bytes::Bytes,
                 ) -> Result<Self, $crate::WireError> {

@@ -40,7 +40,7 @@ pub struct PartitionRecords {
 impl RequestBody for ProduceRequest {
     const CHECKS_LENGTHS: bool = true;
 
-    fn decode_body(_key: i16, version: i16, body: &mut Bytes) -> Result<Self, WireError> {
+    fn decode_body(version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         let mut fields = Fields::new(body, version, version >= FLEXIBLE_FROM);
         fields.produce_request().map_err(WireError::malformed)
     }

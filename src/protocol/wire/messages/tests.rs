@@ -166,7 +166,7 @@ fn describe_log_dirs_5_contains_cordoned_directories() {
     ];
 
     for (version, expected) in vectors {
-        let body = encode(35, version, response.clone()).unwrap();
+        let body = encode(version, response.clone()).unwrap();
         let [crate::Chunk::Bytes(encoded)] = body.chunks() else {
             panic!("{body:?}")
         };

@@ -8,7 +8,6 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, Message, Request};
 
 use crate::WireError;
-use crate::messages::{request_encoded_as, response_encoded_as};
 
 /// The operation that [`by_key`] applies to a message type.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -114,13 +113,8 @@ fn by_key(task: Task, key: i16, version: i16, body: &[u8]) -> Option<Result<Vec<
         ($($request:ident)*) => {
             $(if key == $request::KEY {
                 return match task {
-                    Task::ReadRequest | Task::RepeatRequest => {
-                        run::<$request>(task, request_encoded_as(key, version), body)
-                    }
-                    _ => {
-                        let version = response_encoded_as(key, version);
-                        run::<<$request as Request>::Response>(task, version, body)
-                    }
+                    Task::ReadRequest | Task::RepeatRequest => run::<$request>(task, version, body),
+                    _ => run::<<$request as Request>::Response>(task, version, body),
                 };
             })*
         };

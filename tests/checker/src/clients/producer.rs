@@ -384,7 +384,7 @@ impl Producer {
             .with_group_id(self.shared.group())
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
-            .with_generation_id(-1)
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
 
         let version = self.version(TXN_OFFSET_COMMIT_VERSIONS);

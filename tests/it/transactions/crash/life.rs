@@ -433,7 +433,7 @@ impl DiesAfter {
         let healed = |left| (left > 0).then_some(NEVER);
         let before = self
             .left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, healed);
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, healed);
         before.unwrap_or(0)
     }
 
@@ -448,7 +448,7 @@ impl Faults for DiesAfter {
         // was refused.
         let taken = self
             .left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                 left.checked_sub(1)
             });
         match taken {

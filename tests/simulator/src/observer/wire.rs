@@ -72,12 +72,8 @@ impl Request {
 
     /// Decodes the body. Fails if it is not a `T`.
     pub fn decode<T: RequestBody>(&self) -> Result<T> {
-        let RequestHeader {
-            api_key,
-            api_version,
-            ..
-        } = self.header;
-        T::decode_body(api_key, api_version, &mut self.body.clone())
+        let api_version = self.header.api_version;
+        T::decode_body(api_version, &mut self.body.clone())
             .with_context(|| format!("{self} is malformed"))
     }
 }
@@ -85,12 +81,8 @@ impl Request {
 impl Exchange {
     /// Decodes the body of the response. Fails if it is not a `T`.
     pub fn decode<T: PeerResponseBody>(&self) -> Result<T> {
-        let RequestHeader {
-            api_key,
-            api_version,
-            ..
-        } = self.request.header;
-        T::decode_response(api_key, api_version, &mut self.body.clone())
+        let api_version = self.request.header.api_version;
+        T::decode_response(api_version, &mut self.body.clone())
             .with_context(|| format!("the response to {} is malformed", self.request))
     }
 }

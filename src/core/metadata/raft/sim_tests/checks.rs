@@ -82,8 +82,7 @@ impl Checks {
         );
 
         let epoch = node.quorum.as_ref().map_or(0, |quorum| quorum.leader().0);
-        for offset in before..high_watermark {
-            let record = &node.log[offset];
+        for (offset, record) in node.log[..high_watermark].iter().enumerate().skip(before) {
             match self.committed.get(offset) {
                 Some(known) => assert_eq!(known, record, "two records were committed at {offset}"),
                 None => {

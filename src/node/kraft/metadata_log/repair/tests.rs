@@ -226,7 +226,7 @@ struct FailsAfter(AtomicUsize);
 impl Faults for FailsAfter {
     fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
         self.0
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                 left.checked_sub(1)
             })
             .map(drop)

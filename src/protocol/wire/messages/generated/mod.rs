@@ -1,5 +1,4 @@
-//! Messages of Apache Kafka 4.4.0 that kafka-protocol 0.18.0 lacks or has only in older versions. Written by
-//! `generate.py`.
+//! Messages of Apache Kafka 4.4.0. Written by `generate.py`.
 
 pub mod add_raft_voter;
 pub mod api_versions;
@@ -59,28 +58,4 @@ generated_responses! {
     90 describe_share_group_offsets DescribeShareGroupOffsetsResponse;
     93 streams_group_topology_description_update StreamsGroupTopologyDescriptionUpdateResponse;
     94 unregister_controller UnregisterControllerResponse;
-}
-
-/// Returns the latest version in kafka-protocol that has the same request encoding as `version`.
-pub const fn request_encoded_as(key: i16, version: i16) -> i16 {
-    match (key, version) {
-        (2, 11) => 10, // ListOffsets
-        (35, 5) => 4,  // DescribeLogDirs
-        (42, 3) => 2,  // DeleteGroups
-        (90, 1) => 0,  // DescribeShareGroupOffsets
-        _ => version,
-    }
-}
-
-/// Returns the latest version in kafka-protocol that has the same response encoding as `version`.
-pub const fn response_encoded_as(key: i16, version: i16) -> i16 {
-    match (key, version) {
-        (2, 11) => 10, // ListOffsets
-        (18, 5) => 4,  // ApiVersions
-        (27, 2) => 1,  // WriteTxnMarkers
-        (63, 2) => 1,  // BrokerHeartbeat
-        (78, 2) => 1,  // ShareFetch
-        (80, 1) => 0,  // AddRaftVoter
-        _ => version,
-    }
 }

@@ -236,7 +236,7 @@ impl Scope {
 struct AlterRepairs(Option<Action>);
 
 impl RequestBody for AlterRepairs {
-    fn decode_body(_key: i16, _version: i16, body: &mut Bytes) -> Result<Self, WireError> {
+    fn decode_body(_version: i16, body: &mut Bytes) -> Result<Self, WireError> {
         Ok(Self(repair::decode_action(body)))
     }
 }

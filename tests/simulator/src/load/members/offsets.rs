@@ -152,7 +152,7 @@ fn transactional_commit(group: &Group, identity: &Identity) -> TxnOffsetCommitRe
         .with_group_id(group_id(GROUP))
         .with_member_id(identity.id.clone())
         .with_group_instance_id(identity.instance.clone())
-        .with_generation_id(identity.epoch)
+        .with_generation_id_or_member_epoch(identity.epoch)
         .with_topics(by_topic(&identity.owned).into_iter().map(topic).collect())
 }
 

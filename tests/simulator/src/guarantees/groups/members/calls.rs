@@ -225,7 +225,11 @@ fn transactional_commit(request: TxnOffsetCommitRequest) -> Call {
         offsets,
     });
     let instance = request.group_instance_id.as_ref();
-    call.sent_by(&request.member_id, instance, request.generation_id)
+    call.sent_by(
+        &request.member_id,
+        instance,
+        request.generation_id_or_member_epoch,
+    )
 }
 
 fn fetch(request: OffsetFetchRequest) -> Result<Call> {
