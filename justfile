@@ -141,11 +141,11 @@ admission *arguments:
 containers:
     compat/run -m "containers and not outside"
 
-# Run each fuzzer, or the named one, for this number of seconds.
+# Run each fuzzer, or the named one, for this number of seconds. RUSTC_BOOTSTRAP enables the sanitizers of the pinned compiler.
 fuzz seconds="60" name="*":
     command -v cargo-fuzz || cargo install --locked --debug --root target/tools cargo-fuzz@0.13.2
     cp Cargo.lock fuzz/
-    for target in $(cd fuzz/fuzz_targets && ls {{ name }}.rs); do cargo +nightly fuzz run "${target%.rs}" -- -max_total_time={{ seconds }} || exit; done
+    for target in $(cd fuzz/fuzz_targets && ls {{ name }}.rs); do RUSTC_BOOTSTRAP=1 cargo fuzz run "${target%.rs}" -- -max_total_time={{ seconds }} || exit; done
 
 # Compare the instructions per request with benches/count.json.
 count *arguments:

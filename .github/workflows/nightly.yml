@@ -27,9 +27,5 @@ jobs:
           # The checks of upgrades build the previous version.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - if: matrix.recipe == 'fuzz'
-        run: |
-          rustup toolchain install nightly --profile minimal
-          cargo install --locked cargo-fuzz
       # Some checks need root for network namespaces, loop devices and debootstrap.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" just ${{ matrix.recipe }}
