@@ -30,10 +30,9 @@ public final class ClassArchive {
             "offsets.topic.num.partitions=1",
             "offsets.topic.replication.factor=1",
             "group.initial.rebalance.delay.ms=0"));
-    Exit.setExitProcedure(
-        (code, message) -> {
-          throw new Ended();
-        });
+    Exit.setExitProcedure((code, message) -> {
+      throw new Ended();
+    });
     run(
         "kafka.tools.StorageTool",
         "format",

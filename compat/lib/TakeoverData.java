@@ -399,27 +399,25 @@ public final class TakeoverData {
         .describeTopics(names)
         .allTopicNames()
         .get()
-        .forEach(
-            (name, topic) -> {
-              facts.add("topic " + name + " " + topic.topicId() + " " + topic.isInternal());
-              topic
-                  .partitions()
-                  .forEach(
-                      p -> {
-                        facts.add(
-                            "partition "
-                                + name
-                                + "-"
-                                + p.partition()
-                                + " leader "
-                                + p.leader().id()
-                                + " isr "
-                                + p.isr().size());
-                        if (!topic.isInternal()) {
-                          partitions.add(new TopicPartition(name, p.partition()));
-                        }
-                      });
-            });
+        .forEach((name, topic) -> {
+          facts.add("topic " + name + " " + topic.topicId() + " " + topic.isInternal());
+          topic
+              .partitions()
+              .forEach(p -> {
+                facts.add(
+                    "partition "
+                        + name
+                        + "-"
+                        + p.partition()
+                        + " leader "
+                        + p.leader().id()
+                        + " isr "
+                        + p.isr().size());
+                if (!topic.isInternal()) {
+                  partitions.add(new TopicPartition(name, p.partition()));
+                }
+              });
+        });
     showConfigs(facts, names);
     showOffsets(facts, partitions);
     for (String isolation : List.of("read_uncommitted", "read_committed")) {
@@ -455,26 +453,23 @@ public final class TakeoverData {
         .describeConfigs(resources)
         .all()
         .get()
-        .forEach(
-            (resource, config) ->
-                config.entries().stream()
-                    .filter(
-                        entry ->
-                            entry.source().toString().startsWith("DYNAMIC")
-                                || resource.type() == ConfigResource.Type.TOPIC)
-                    .forEach(
-                        entry ->
-                            facts.add(
-                                "config "
-                                    + resource.type()
-                                    + " "
-                                    + resource.name()
-                                    + " "
-                                    + entry.name()
-                                    + "="
-                                    + entry.value()
-                                    + " "
-                                    + entry.source())));
+        .forEach((resource, config) ->
+            config.entries().stream()
+                .filter(entry ->
+                    entry.source().toString().startsWith("DYNAMIC")
+                        || resource.type() == ConfigResource.Type.TOPIC)
+                .forEach(entry ->
+                    facts.add(
+                        "config "
+                            + resource.type()
+                            + " "
+                            + resource.name()
+                            + " "
+                            + entry.name()
+                            + "="
+                            + entry.value()
+                            + " "
+                            + entry.source())));
   }
 
   private void showOffsets(Set<String> facts, List<TopicPartition> partitions) throws Exception {
@@ -503,17 +498,16 @@ public final class TakeoverData {
           .listOffsets(query)
           .all()
           .get()
-          .forEach(
-              (p, found) ->
-                  facts.add(
-                      "offset "
-                          + p
-                          + " "
-                          + spec.getKey()
-                          + " "
-                          + found.offset()
-                          + " "
-                          + found.timestamp()));
+          .forEach((p, found) ->
+              facts.add(
+                  "offset "
+                      + p
+                      + " "
+                      + spec.getKey()
+                      + " "
+                      + found.offset()
+                      + " "
+                      + found.timestamp()));
     }
   }
 
@@ -555,11 +549,10 @@ public final class TakeoverData {
     sha.update(record.value() == null ? new byte[] {1} : record.value());
     record
         .headers()
-        .forEach(
-            header -> {
-              sha.update(header.key().getBytes(StandardCharsets.UTF_8));
-              sha.update(header.value() == null ? new byte[] {2} : header.value());
-            });
+        .forEach(header -> {
+          sha.update(header.key().getBytes(StandardCharsets.UTF_8));
+          sha.update(header.value() == null ? new byte[] {2} : header.value());
+        });
   }
 
   private void showGroups(Set<String> facts) throws Exception {
@@ -570,20 +563,18 @@ public final class TakeoverData {
         .listConsumerGroupOffsets(specs)
         .all()
         .get()
-        .forEach(
-            (group, offsets) ->
-                offsets.forEach(
-                    (p, offset) -> facts.add("committed " + group + " " + p + " " + offset)));
+        .forEach((group, offsets) ->
+            offsets.forEach(
+                (p, offset) -> facts.add("committed " + group + " " + p + " " + offset)));
     Set<String> there = new TreeSet<>();
     admin
         .listGroups()
         .all()
         .get()
-        .forEach(
-            group -> {
-              there.add(group.groupId());
-              facts.add("group " + group.groupId() + " " + group.type() + " " + group.protocol());
-            });
+        .forEach(group -> {
+          there.add(group.groupId());
+          facts.add("group " + group.groupId() + " " + group.type() + " " + group.protocol());
+        });
     // Clusters with older feature levels have neither of these groups.
     if (there.contains("next-group")) {
       ConsumerGroupDescription group =

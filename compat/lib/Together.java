@@ -24,18 +24,16 @@ public final class Together {
     List<Throwable> failures = new ArrayList<>();
     List<Thread> threads =
         runs.stream()
-            .map(
-                args ->
-                    new Thread(
-                        () -> {
-                          try {
-                            main.invoke(null, (Object) args.toArray(new String[0]));
-                          } catch (Throwable failure) {
-                            synchronized (failures) {
-                              failures.add(failure);
-                            }
-                          }
-                        }))
+            .map(args ->
+                new Thread(() -> {
+                  try {
+                    main.invoke(null, (Object) args.toArray(new String[0]));
+                  } catch (Throwable failure) {
+                    synchronized (failures) {
+                      failures.add(failure);
+                    }
+                  }
+                }))
             .toList();
     threads.forEach(Thread::start);
     for (Thread thread : threads) {

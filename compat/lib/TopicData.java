@@ -172,10 +172,8 @@ public final class TopicData {
       ConsumerRecords<String, String> unread = consumer.poll(POLL_TIMEOUT);
       unread
           .partitions()
-          .forEach(
-              p ->
-                  lagging.put(
-                      p.toString(), unread.records(p).get(0).offset() + " of " + ends.get(p)));
+          .forEach(p ->
+              lagging.put(p.toString(), unread.records(p).get(0).offset() + " of " + ends.get(p)));
     }
     return lagging;
   }
@@ -188,16 +186,14 @@ public final class TopicData {
       throws Exception {
     List<String> names =
         admin.listTopics().names().get().stream()
-            .filter(
-                name ->
-                    name.startsWith(group + "-")
-                        && (name.endsWith("-repartition") || name.endsWith("-topic")))
+            .filter(name ->
+                name.startsWith(group + "-")
+                    && (name.endsWith("-repartition") || name.endsWith("-topic")))
             .toList();
     return admin.describeTopics(names).allTopicNames().get().values().stream()
-        .flatMap(
-            topic ->
-                topic.partitions().stream()
-                    .map(info -> new TopicPartition(topic.name(), info.partition())))
+        .flatMap(topic ->
+            topic.partitions().stream()
+                .map(info -> new TopicPartition(topic.name(), info.partition())))
         .toList();
   }
 
@@ -212,9 +208,8 @@ public final class TopicData {
       while (isBehind(consumer, ends)) {
         consumer
             .poll(POLL_TIMEOUT)
-            .forEach(
-                record ->
-                    text.append(record.key()).append('\t').append(record.value()).append('\n'));
+            .forEach(record ->
+                text.append(record.key()).append('\t').append(record.value()).append('\n'));
       }
     }
     System.out.print(text);

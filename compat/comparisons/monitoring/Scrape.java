@@ -37,12 +37,11 @@ public final class Scrape {
     for (ObjectName name : kafka.queryNames(new ObjectName("kafka.*:*"), null)) {
       var attributes =
           Stream.of(kafka.getMBeanInfo(name).getAttributes())
-              .filter(
-                  attribute ->
-                      selection == null
-                          || selection
-                              .getOrDefault(name.toString(), List.of())
-                              .contains(attribute.getName()));
+              .filter(attribute ->
+                  selection == null
+                      || selection
+                          .getOrDefault(name.toString(), List.of())
+                          .contains(attribute.getName()));
       var info =
           new MBeanInfo(
               "Mirror", "", attributes.toArray(MBeanAttributeInfo[]::new), null, null, null);
@@ -71,11 +70,10 @@ public final class Scrape {
   private static AttributeList withoutNegatives(AttributeList attributes) {
     attributes
         .asList()
-        .replaceAll(
-            own ->
-                own.getValue() instanceof Number value && value.doubleValue() < 0
-                    ? new Attribute(own.getName(), 0)
-                    : own);
+        .replaceAll(own ->
+            own.getValue() instanceof Number value && value.doubleValue() < 0
+                ? new Attribute(own.getName(), 0)
+                : own);
     return attributes;
   }
 

@@ -149,23 +149,18 @@ public final class Oldest {
       Check.eventually(
           "two partitions each and every record",
           () -> {
-            both.forEach(
-                member ->
-                    member
-                        .poll(Duration.ofMillis(100))
-                        .forEach(record -> values.add(record.value())));
+            both.forEach(member ->
+                member.poll(Duration.ofMillis(100)).forEach(record -> values.add(record.value())));
             // Nothing was committed, so the records that one member has read alone are delivered
             // again to the new
             // owner of the partition.
             return values.size() == RECORDS
                 && both.stream()
-                    .allMatch(
-                        member ->
-                            member.assignment().size() == 2
-                                && member.assignment().stream()
-                                    .allMatch(
-                                        partition ->
-                                            member.position(partition) == RECORDS / PARTITIONS));
+                    .allMatch(member ->
+                        member.assignment().size() == 2
+                            && member.assignment().stream()
+                                .allMatch(partition ->
+                                    member.position(partition) == RECORDS / PARTITIONS));
           });
       both.forEach(KafkaConsumer::commitSync);
       ConsumerGroupDescription described =

@@ -155,11 +155,10 @@ public final class Transactions {
       first.beginTransaction();
       first.send(new ProducerRecord<>(topic, "lost")).get();
       try (KafkaProducer<String, String> second = begin(own("fenced"), 60_000)) {
-        refused(
-            () -> {
-              first.send(new ProducerRecord<>(topic, "lost too"));
-              first.commitTransaction();
-            });
+        refused(() -> {
+          first.send(new ProducerRecord<>(topic, "lost too"));
+          first.commitTransaction();
+        });
         second.beginTransaction();
         second.send(new ProducerRecord<>(topic, "kept"));
         second.commitTransaction();

@@ -75,21 +75,20 @@ final class Kafka {
    */
   List<ProducerRecord<String, String>> records(String topic, int partitions, int first, int count) {
     return IntStream.range(first, first + count)
-        .mapToObj(
-            i -> {
-              List<Header> headers =
-                  List.of(
-                      new RecordHeader("n", Integer.toString(i).getBytes()),
-                      new RecordHeader("bytes", new byte[] {0, (byte) 255, (byte) i}));
-              String key = i % 10 == 9 ? null : "key-" + i;
-              return new ProducerRecord<>(
-                  topic,
-                  i % partitions,
-                  baseMs + i,
-                  key,
-                  "value-" + i + " " + "compressible text, ".repeat(i % 20),
-                  headers);
-            })
+        .mapToObj(i -> {
+          List<Header> headers =
+              List.of(
+                  new RecordHeader("n", Integer.toString(i).getBytes()),
+                  new RecordHeader("bytes", new byte[] {0, (byte) 255, (byte) i}));
+          String key = i % 10 == 9 ? null : "key-" + i;
+          return new ProducerRecord<>(
+              topic,
+              i % partitions,
+              baseMs + i,
+              key,
+              "value-" + i + " " + "compressible text, ".repeat(i % 20),
+              headers);
+        })
         .collect(Collectors.toList());
   }
 

@@ -213,10 +213,8 @@ final class TopicAdminSteps {
     Check.that(replicas.get(0).size() > 10_000, "size " + replicas.get(0).size());
     Check.equal(0L, replicas.get(0).offsetLag(), "offset lag");
     Check.equal(false, replicas.get(0).isFuture(), "is future");
-    dirs.forEach(
-        (path, dir) ->
-            Check.that(
-                dir.totalBytes().orElse(0) > dir.usableBytes().orElse(0), "volume of " + path));
+    dirs.forEach((path, dir) ->
+        Check.that(dir.totalBytes().orElse(0) > dir.usableBytes().orElse(0), "volume of " + path));
   }
 
   private void electLeaders() throws Exception {

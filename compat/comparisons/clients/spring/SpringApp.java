@@ -106,11 +106,10 @@ public final class SpringApp {
 
   private String takenBack() {
     try {
-      return transactional.executeInTransaction(
-          sender -> {
-            sender.send(SpringConfig.topic("orders"), "never", "-1");
-            throw new IllegalStateException("taken back");
-          });
+      return transactional.executeInTransaction(sender -> {
+        sender.send(SpringConfig.topic("orders"), "never", "-1");
+        throw new IllegalStateException("taken back");
+      });
     } catch (IllegalStateException thrown) {
       return thrown.getMessage();
     }

@@ -62,13 +62,12 @@ class SpringConfig {
   KafkaAdmin.NewTopics topics() {
     return new KafkaAdmin.NewTopics(
         TOPICS.stream()
-            .map(
-                name ->
-                    TopicBuilder.name(topic(name))
-                        .partitions(3)
-                        .replicas(1)
-                        .config("retention.ms", "3600000")
-                        .build())
+            .map(name ->
+                TopicBuilder.name(topic(name))
+                    .partitions(3)
+                    .replicas(1)
+                    .config("retention.ms", "3600000")
+                    .build())
             .toArray(NewTopic[]::new));
   }
 

@@ -84,11 +84,10 @@ final class Copier {
       producer.sendOffsetsToTransaction(next, consumer.groupMetadata());
       if (++transactions % ABORTED_ONE_IN != 0) {
         producer.commitTransaction();
-        next.forEach(
-            (partition, offset) -> {
-              copied[partition.partition()] = offset.offset();
-              pauses.progress(partition.partition());
-            });
+        next.forEach((partition, offset) -> {
+          copied[partition.partition()] = offset.offset();
+          pauses.progress(partition.partition());
+        });
         return;
       }
     } catch (ApplicationRecoverableException fatal) {

@@ -64,12 +64,11 @@ public final class StreamsApp {
     streams = new KafkaStreams(topology, config);
     streams.setStateListener((now, before) -> say("state " + now));
     streams.setGlobalStateRestoreListener(new Restored());
-    streams.setUncaughtExceptionHandler(
-        error -> {
-          say("failed " + error.toString().replace('\n', ' '));
-          error.printStackTrace();
-          return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
-        });
+    streams.setUncaughtExceptionHandler(error -> {
+      say("failed " + error.toString().replace('\n', ' '));
+      error.printStackTrace();
+      return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
+    });
   }
 
   private void onRecord() {

@@ -98,9 +98,8 @@ final class WideTopology {
         more.groupBy((key, value) -> value, Grouped.with("values", string, string))
             .windowedBy(SessionWindows.ofInactivityGapAndGrace(GAP, GRACE))
             .count(Materialized.as("sessions"))
-            .toStream(
-                (session, count) ->
-                    session.key() + "@" + session.window().start() + "-" + session.window().end())
+            .toStream((session, count) ->
+                session.key() + "@" + session.window().start() + "-" + session.window().end())
             .mapValues(count -> count == null ? null : String.valueOf(count)),
         "sessions");
   }

@@ -35,11 +35,10 @@ record AuthorizerView(Node node) implements View {
             .setCreations(acls.stream().map(CreateAclsRequest::aclCreation).toList());
     return ((CreateAclsResponseData) change(request))
         .results().stream()
-            .map(
-                result ->
-                    result.errorCode() == 0
-                        ? AclCreateResult.SUCCESS
-                        : new AclCreateResult(Errors.forCode(result.errorCode()).exception()))
+            .map(result ->
+                result.errorCode() == 0
+                    ? AclCreateResult.SUCCESS
+                    : new AclCreateResult(Errors.forCode(result.errorCode()).exception()))
             .map(CompletableFuture::completedFuture)
             .toList();
   }
@@ -51,15 +50,14 @@ record AuthorizerView(Node node) implements View {
             .setFilters(filters.stream().map(DeleteAclsRequest::deleteAclsFilter).toList());
     return ((DeleteAclsResponseData) change(request))
         .filterResults().stream()
-            .map(
-                result ->
-                    result.errorCode() != 0
-                        ? new AclDeleteResult(Errors.forCode(result.errorCode()).exception())
-                        : new AclDeleteResult(
-                            result.matchingAcls().stream()
-                                .map(DeleteAclsResponse::aclBinding)
-                                .map(AclDeleteResult.AclBindingDeleteResult::new)
-                                .toList()))
+            .map(result ->
+                result.errorCode() != 0
+                    ? new AclDeleteResult(Errors.forCode(result.errorCode()).exception())
+                    : new AclDeleteResult(
+                        result.matchingAcls().stream()
+                            .map(DeleteAclsResponse::aclBinding)
+                            .map(AclDeleteResult.AclBindingDeleteResult::new)
+                            .toList()))
             .map(CompletableFuture::completedFuture)
             .toList();
   }

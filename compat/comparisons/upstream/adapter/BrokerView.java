@@ -72,13 +72,12 @@ public final class BrokerView extends ServerView {
   }
 
   public Optional<View> remoteLogManagerOpt() {
-    return node.objectStore.map(
-        store ->
-            new View() {
-              public Object storageManager() {
-                return store.plugin();
-              }
-            });
+    return node.objectStore.map(store ->
+        new View() {
+          public Object storageManager() {
+            return store.plugin();
+          }
+        });
   }
 
   public View logDirFailureChannel() {
@@ -198,11 +197,9 @@ public final class BrokerView extends ServerView {
         .image()
         .scram()
         .mechanisms()
-        .forEach(
-            (mechanism, users) ->
-                users.forEach(
-                    (user, data) ->
-                        provider.updateCredential(mechanism, user, data.toCredential())));
+        .forEach((mechanism, users) ->
+            users.forEach(
+                (user, data) -> provider.updateCredential(mechanism, user, data.toCredential())));
     return provider;
   }
 
@@ -212,10 +209,9 @@ public final class BrokerView extends ServerView {
         .image()
         .delegationTokens()
         .tokens()
-        .forEach(
-            (id, data) ->
-                cache.updateCache(
-                    new DelegationToken(data.tokenInformation(), Utils.utf8(id)), Map.of()));
+        .forEach((id, data) ->
+            cache.updateCache(
+                new DelegationToken(data.tokenInformation(), Utils.utf8(id)), Map.of()));
     return cache;
   }
 

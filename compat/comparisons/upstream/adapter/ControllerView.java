@@ -100,16 +100,13 @@ public final class ControllerView extends ServerView {
               boolean forwarded)
               throws IOException {
             Map<ConfigResource, Collection<AlterConfigOp>> operations = new HashMap<>();
-            changes.forEach(
-                (resource, configs) ->
-                    configs.forEach(
-                        (key, change) ->
-                            operations
-                                .computeIfAbsent(resource, absent -> new ArrayList<>())
-                                .add(
-                                    new AlterConfigOp(
-                                        new ConfigEntry(key, change.getValue()),
-                                        change.getKey()))));
+            changes.forEach((resource, configs) ->
+                configs.forEach((key, change) ->
+                    operations
+                        .computeIfAbsent(resource, absent -> new ArrayList<>())
+                        .add(
+                            new AlterConfigOp(
+                                new ConfigEntry(key, change.getValue()), change.getKey()))));
             var request =
                 new IncrementalAlterConfigsRequest.Builder(
                         changes.keySet(), operations, validateOnly)
@@ -130,17 +127,16 @@ public final class ControllerView extends ServerView {
           public CompletableFuture<Map<String, ResultOrError<Uuid>>> findTopicIds(
               ControllerRequestContext context, Collection<String> names) {
             return findAllTopicIds(context)
-                .thenApply(
-                    ids ->
-                        names.stream()
-                            .collect(
-                                Collectors.toMap(
-                                    name -> name,
-                                    name ->
-                                        ids.containsKey(name)
-                                            ? new ResultOrError<>(ids.get(name))
-                                            : new ResultOrError<>(
-                                                Errors.UNKNOWN_TOPIC_OR_PARTITION, null))));
+                .thenApply(ids ->
+                    names.stream()
+                        .collect(
+                            Collectors.toMap(
+                                name -> name,
+                                name ->
+                                    ids.containsKey(name)
+                                        ? new ResultOrError<>(ids.get(name))
+                                        : new ResultOrError<>(
+                                            Errors.UNKNOWN_TOPIC_OR_PARTITION, null))));
           }
         });
   }

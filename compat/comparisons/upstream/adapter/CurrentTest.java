@@ -67,12 +67,11 @@ public final class CurrentTest implements AfterTestExecutionCallback {
     return NODES.stream()
         .filter(node -> node.shared == shared)
         .findFirst()
-        .orElseGet(
-            () -> {
-              Node node = new Node(shared);
-              NODES.add(node);
-              return node;
-            });
+        .orElseGet(() -> {
+          Node node = new Node(shared);
+          NODES.add(node);
+          return node;
+        });
   }
 
   static List<Node> nodes() {

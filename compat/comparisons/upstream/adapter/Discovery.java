@@ -37,14 +37,9 @@ public final class Discovery {
           Class<?> type =
               Class.forName(name.replace('/', '.'), false, Discovery.class.getClassLoader());
           testMethods(type)
-              .forEach(
-                  method ->
-                      lines.add(
-                          Path.of(jar).getFileName()
-                              + " "
-                              + type.getName()
-                              + "#"
-                              + method.getName()));
+              .forEach(method ->
+                  lines.add(
+                      Path.of(jar).getFileName() + " " + type.getName() + "#" + method.getName()));
         }
       }
     }

@@ -44,12 +44,11 @@ final class Listeners {
       return Pattern.compile("([^,\\s]+?)://([^,]*):(\\d+)")
           .matcher(list)
           .results()
-          .map(
-              match ->
-                  new Listener(
-                      match.group(1).toUpperCase(Locale.ROOT),
-                      match.group(2),
-                      Integer.parseInt(match.group(3))))
+          .map(match ->
+              new Listener(
+                  match.group(1).toUpperCase(Locale.ROOT),
+                  match.group(2),
+                  Integer.parseInt(match.group(3))))
           .toList();
     }
 
@@ -120,9 +119,8 @@ final class Listeners {
         (key, list) ->
             Listener.parse(list).stream()
                 .filter(isActive)
-                .map(
-                    listener ->
-                        listener.at(listener.port() == 0 ? port(listener.name()) : listener.port()))
+                .map(listener ->
+                    listener.at(listener.port() == 0 ? port(listener.name()) : listener.port()))
                 .reduce((a, b) -> a + "," + b)
                 .orElse(null));
   }

@@ -36,13 +36,12 @@ final class LoginProxy implements Closeable {
     synchronized (Node.class) {
       server = new ServerSocket(port, 100, InetAddress.getLoopbackAddress());
     }
-    spawn(
-        () -> {
-          while (true) {
-            Connection client = new Connection(server.accept());
-            spawn(() -> relay(client));
-          }
-        });
+    spawn(() -> {
+      while (true) {
+        Connection client = new Connection(server.accept());
+        spawn(() -> relay(client));
+      }
+    });
   }
 
   String user() {

@@ -120,14 +120,13 @@ public final class MetricViews {
     // The tests of quotas only compare this metric with zero, so the number of throttled requests
     // takes its place.
     Map.of("Produce", "Produce", "FetchConsumer", "Fetch")
-        .forEach(
-            (request, api) ->
-                metrics.put(
-                    new Name("kafka.network", "RequestMetrics", "ThrottleTimeMs")
-                        .with(Map.of("request", request)),
-                    StandIn.of(
-                        Meter.class,
-                        new Sum("ottla_throttled_requests_total", Map.of("request", api)))));
+        .forEach((request, api) ->
+            metrics.put(
+                new Name("kafka.network", "RequestMetrics", "ThrottleTimeMs")
+                    .with(Map.of("request", request)),
+                StandIn.of(
+                    Meter.class,
+                    new Sum("ottla_throttled_requests_total", Map.of("request", api)))));
     return metrics;
   }
 
@@ -139,10 +138,8 @@ public final class MetricViews {
         Map<String, String> tags = new HashMap<>();
         sample
             .labels()
-            .forEach(
-                (label, value) ->
-                    tags.put(
-                        label.replace('_', '-'), label.equals("user") ? urlEncode(value) : value));
+            .forEach((label, value) ->
+                tags.put(label.replace('_', '-'), label.equals("user") ? urlEncode(value) : value));
         // The tests of quotas read the throttle time after each record. With a scrape each time,
         // they would stay below their quota.
         long ageMaxMs = name.name().equals("throttle-time") ? 250 : 0;

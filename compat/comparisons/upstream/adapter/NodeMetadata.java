@@ -102,10 +102,9 @@ final class NodeMetadata {
     File snapshot =
         LogView.files(logDir(), "0*" + endOffset + "-\\d+\\.checkpoint")
             .findFirst()
-            .orElseThrow(
-                () ->
-                    new IllegalStateException(
-                        "Node " + node.id + " has no snapshot at offset " + endOffset));
+            .orElseThrow(() ->
+                new IllegalStateException(
+                    "Node " + node.id + " has no snapshot at offset " + endOffset));
     try {
       batches(snapshot).forEach(batch -> replay(batch, delta));
     } catch (IOException error) {

@@ -68,10 +68,8 @@ final class NodeMetrics {
 
   OptionalDouble sum(String name, Map<String, String> labels, long ageMaxMs) {
     return scrape(name, ageMaxMs).stream()
-        .filter(
-            sample ->
-                sample.name().equals(name)
-                    && sample.labels().entrySet().containsAll(labels.entrySet()))
+        .filter(sample ->
+            sample.name().equals(name) && sample.labels().entrySet().containsAll(labels.entrySet()))
         .mapToDouble(Sample::value)
         .reduce(Double::sum);
   }

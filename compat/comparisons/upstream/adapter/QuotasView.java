@@ -48,11 +48,8 @@ record QuotasView(Node node) implements View {
   record Replication(Node node, String prefix) implements View {
     public long upperBound() {
       return Stream.of(String.valueOf(node.id), "")
-          .map(
-              name ->
-                  node.metadata
-                      .config(ConfigResource.Type.BROKER, name)
-                      .getProperty(prefix + "rate"))
+          .map(name ->
+              node.metadata.config(ConfigResource.Type.BROKER, name).getProperty(prefix + "rate"))
           .filter(Objects::nonNull)
           .findFirst()
           .map(Long::valueOf)
@@ -87,15 +84,13 @@ record QuotasView(Node node) implements View {
     public Quota quota(String user, String clientId) {
       var entities =
           candidates(ClientQuotaEntity.USER, user)
-              .flatMap(
-                  ofUser ->
-                      candidates(ClientQuotaEntity.CLIENT_ID, clientId)
-                          .map(
-                              ofClient -> {
-                                Map<String, String> entity = new HashMap<>(ofUser);
-                                entity.putAll(ofClient);
-                                return entity;
-                              }));
+              .flatMap(ofUser ->
+                  candidates(ClientQuotaEntity.CLIENT_ID, clientId)
+                      .map(ofClient -> {
+                        Map<String, String> entity = new HashMap<>(ofUser);
+                        entity.putAll(ofClient);
+                        return entity;
+                      }));
       return Quota.upperBound(first(node, entities, key).orElse((double) Long.MAX_VALUE));
     }
   }

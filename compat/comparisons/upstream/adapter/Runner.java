@@ -202,11 +202,10 @@ public final class Runner implements TestExecutionListener {
       file.println(id.getDisplayName());
       errors.forEach(error -> error.printStackTrace(file));
       CurrentTest.nodes()
-          .forEach(
-              node ->
-                  file.printf(
-                      "%n==== node %d%n%s%n%s",
-                      node.id, node.read("server.properties"), node.read("server.log")));
+          .forEach(node ->
+              file.printf(
+                  "%n==== node %d%n%s%n%s",
+                  node.id, node.read("server.properties"), node.read("server.log")));
     } catch (IOException error) {
       throw new UncheckedIOException(error);
     }

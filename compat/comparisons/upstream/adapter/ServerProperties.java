@@ -53,25 +53,23 @@ final class ServerProperties {
       settings.put(
           "controller.quorum.voters",
           voters.entrySet().stream()
-              .map(
-                  voter ->
-                      voter.getKey()
-                          + "@"
-                          + voter.getValue().getHostString()
-                          + ":"
-                          + voter.getValue().getPort())
+              .map(voter ->
+                  voter.getKey()
+                      + "@"
+                      + voter.getValue().getHostString()
+                      + ":"
+                      + voter.getValue().getPort())
               .collect(Collectors.joining(",")));
     }
     return settings;
   }
 
   private static void replacePlugins(Map<String, String> settings) {
-    EQUIVALENTS.forEach(
-        (plugin, equivalent) -> {
-          if (settings.values().removeIf(plugin::equals)) {
-            settings.putAll(equivalent);
-          }
-        });
+    EQUIVALENTS.forEach((plugin, equivalent) -> {
+      if (settings.values().removeIf(plugin::equals)) {
+        settings.putAll(equivalent);
+      }
+    });
     // The authorizer of the SCRAM tests allows all requests of this principal.
     if (settings
         .values()

@@ -86,12 +86,11 @@ abstract class ServerView implements View {
   public Optional<Plugin<Authorizer>> authorizerPlugin() {
     return Optional.of(node)
         .filter(Node::hasAuthorizer)
-        .map(
-            present ->
-                Plugin.wrapInstance(
-                    StandIn.of(Authorizer.class, new AuthorizerView(node)),
-                    null,
-                    "authorizer.class.name"));
+        .map(present ->
+            Plugin.wrapInstance(
+                StandIn.of(Authorizer.class, new AuthorizerView(node)),
+                null,
+                "authorizer.class.name"));
   }
 
   public View socketServer() {

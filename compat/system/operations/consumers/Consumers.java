@@ -41,11 +41,10 @@ public final class Consumers {
 
   public static void main(String[] arguments) {
     bootstrap = arguments[0];
-    Thread.setDefaultUncaughtExceptionHandler(
-        (thread, error) -> {
-          error.printStackTrace();
-          Runtime.getRuntime().halt(1);
-        });
+    Thread.setDefaultUncaughtExceptionHandler((thread, error) -> {
+      error.printStackTrace();
+      Runtime.getRuntime().halt(1);
+    });
 
     Map<String, Runnable> applications = applications();
     for (String name : List.of(arguments).subList(1, arguments.length)) {

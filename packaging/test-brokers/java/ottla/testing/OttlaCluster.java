@@ -115,12 +115,11 @@ public final class OttlaCluster implements AutoCloseable {
 
   private String send(String command, Map<String, Object> fields) {
     var body = new StringBuilder("{\"command\":" + quote(command));
-    fields.forEach(
-        (key, value) ->
-            body.append(",")
-                .append(quote(key))
-                .append(":")
-                .append(value instanceof String text ? quote(text) : value));
+    fields.forEach((key, value) ->
+        body.append(",")
+            .append(quote(key))
+            .append(":")
+            .append(value instanceof String text ? quote(text) : value));
     try {
       var connection = (HttpURLConnection) controlUrl.toURL().openConnection(Proxy.NO_PROXY);
       connection.setDoOutput(true);

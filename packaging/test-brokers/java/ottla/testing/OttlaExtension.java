@@ -16,18 +16,15 @@ final class OttlaExtension implements BeforeAllCallback, AfterAllCallback, Param
   public void beforeAll(ExtensionContext context) {
     // A nested class without the annotation uses the cluster of its enclosing class.
     AnnotationSupport.findAnnotation(context.getTestClass(), EmbeddedOttla.class)
-        .ifPresent(
-            options -> {
-              var cluster = OttlaCluster.start(options.nodes(), options.settings());
-              String property = options.bootstrapServersProperty();
-              store(context)
-                  .put(
-                      Started.class,
-                      new Started(
-                          cluster,
-                          property,
-                          System.setProperty(property, cluster.bootstrapServers())));
-            });
+        .ifPresent(options -> {
+          var cluster = OttlaCluster.start(options.nodes(), options.settings());
+          String property = options.bootstrapServersProperty();
+          store(context)
+              .put(
+                  Started.class,
+                  new Started(
+                      cluster, property, System.setProperty(property, cluster.bootstrapServers())));
+        });
   }
 
   @Override
