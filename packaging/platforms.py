@@ -1,8 +1,5 @@
 """The platforms that have packages, and their names in each packaging system."""
 
-# macOS has Python 3.9.
-from __future__ import annotations
-
 import sys
 from typing import NamedTuple
 

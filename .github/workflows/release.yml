@@ -28,7 +28,8 @@ jobs:
           persist-credentials: false
           # The report names the last commit that has changed the sources.
           fetch-depth: 0
-      - run: rustup toolchain install && cargo install --locked --debug "$JUST"
+      - uses: ./.github/actions/toolchains
+      - run: cargo install --locked --debug "$JUST"
       - run: just qualify --check
 
   packages:
@@ -44,7 +45,8 @@ jobs:
         with:
           persist-credentials: false
           fetch-depth: 0
-      - run: rustup toolchain install && cargo install --locked --debug "$JUST" && packaging/install-tools
+      - uses: ./.github/actions/toolchains
+      - run: cargo install --locked --debug "$JUST" && packaging/install-tools
       - run: just binaries
       - if: runner.arch == 'X64'
         run: just qualify --check --binary target/x86_64-unknown-linux-gnu/release/ottla
@@ -88,7 +90,8 @@ jobs:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-      - run: rustup toolchain install && cargo install --locked --debug "$JUST"
+      - uses: ./.github/actions/toolchains
+      - run: cargo install --locked --debug "$JUST"
       - uses: sigstore/cosign-installer@faadad0cce49287aee09b3a48701e75088a2c6ad # v4.0.0
       - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:

@@ -10,16 +10,13 @@ title under which a result table shows them.
 import json
 import os
 import re
-import shutil
 import statistics
 import subprocess
 import sys
 import time
 from contextlib import contextmanager
-from functools import cache
 from pathlib import Path
 
-from compat.lib.build import once, run
 from compat.lib.cluster.broker import Broker
 from compat.lib.paths import KAFKA_HOME, LIB, ROOT, TARGET
 
@@ -32,7 +29,6 @@ PRODUCTION_SETTINGS = {
     "log.cleaner.dedupe.buffer.size": str(128 << 20),
 }
 # From the section "Java Version" of Apache Kafka's documentation.
-NEWEST_JDK = 25
 RECOMMENDED_JVM_OPTIONS = (
     "-XX:MetaspaceSize=96m",
     "-XX:+UseG1GC",
@@ -123,7 +119,7 @@ class BenchBroker(Broker):
 
         log4j = KAFKA_HOME / "config" / "log4j2.properties"
         return [
-            newest_java(),
+            "java",
             f"-Xmx{self.heap_mb}m",
             f"-Xms{self.heap_mb}m",
             *RECOMMENDED_JVM_OPTIONS,
@@ -135,23 +131,6 @@ class BenchBroker(Broker):
             "kafka.Kafka",
             str(self.properties_path),
         ]
-
-
-@cache
-def newest_java():
-    """Returns the `java` of the newest JDK that Apache Kafka supports. Installs it from conda-forge
-    unless the system has it.
-    """
-    if installed := sorted(Path("/usr/lib/jvm").glob(f"*-{NEWEST_JDK}-*/bin/java")):
-        return str(installed[0])
-
-    if not shutil.which("micromamba"):
-        raise SystemExit(f"the benchmarks need a JDK {NEWEST_JDK} in /usr/lib/jvm, or micromamba")
-    home = TARGET / f"jdk-{NEWEST_JDK}"
-    package = f"openjdk={NEWEST_JDK}"
-    install = ["micromamba", "create", "-y", "-p", home, "-c", "conda-forge", package]
-    once(home.name, [], lambda: run(install))
-    return str(home / "bin" / "java")
 
 
 def process_cpu_s(pid):
@@ -173,8 +152,6 @@ def build(*packages, with_kafka=True):
 
     if with_kafka:
         subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
-        # The installation must not count as the startup time of a broker.
-        newest_java()
 
     if "OTTLA_BIN" not in os.environ:
         # The packages use fat LTO.

@@ -35,7 +35,7 @@ import difflib
 import re
 import shlex
 import time
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from compat.lib.batches import batch
@@ -206,7 +206,7 @@ class Moment:
     def __init__(self):
         # The pauses keep the records before and after the mark out of its millisecond.
         time.sleep(0.02)
-        self.at = datetime.now(timezone.utc)
+        self.at = datetime.now(UTC)
         time.sleep(0.02)
 
     def __format__(self, form):

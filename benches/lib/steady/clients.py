@@ -23,7 +23,7 @@ import select
 import subprocess
 from pathlib import Path
 
-from benches.lib.side_by_side import Unfinished, newest_java
+from benches.lib.side_by_side import Unfinished
 from compat.lib import toolchains
 from compat.lib.build import java_classes
 from compat.lib.paths import KAFKA_HOME
@@ -59,7 +59,7 @@ def command_of(client):
         return toolchains.python_module(f"{__package__}.librdkafka")
 
     return [
-        newest_java(),
+        "java",
         "-Xms2g",
         "-Xmx2g",
         "-XX:+UseG1GC",

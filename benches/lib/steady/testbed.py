@@ -42,10 +42,10 @@ class Usage(NamedTuple):
     disk_read_bytes: int
 
     def since(self, earlier):
-        return Usage(*map(operator.sub, self, earlier))
+        return Usage(*map(operator.sub, self, earlier, strict=True))
 
     def plus(self, other):
-        return Usage(*map(operator.add, self, other))
+        return Usage(*map(operator.add, self, other, strict=True))
 
 
 class Meter:

@@ -216,5 +216,5 @@ def frame(sock):
         head = sock.recv(4, socket.MSG_WAITALL)
         (size,) = struct.unpack(">i", head)
         return head + sock.recv(size, socket.MSG_WAITALL)
-    except (struct.error, OSError):
+    except struct.error, OSError:
         return None

@@ -137,7 +137,7 @@ class ComparedCluster(Cluster):
                         return False
             # The states are read one by one, so a thread may have run in the meantime.
             return cpu_times_ns(pids) == before_ns
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             # A thread has ended.
             return False
 

@@ -288,7 +288,7 @@ class Client:
                     lifetime_ms = session["SessionLifetimeMs"]
 
                 topics = permitted_topics(connection)
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 return None
 
         if topics is None:

@@ -41,7 +41,7 @@ def test_case(suite, cluster, path):
     cluster.start_with(config)
     assert not cluster.refusal
     with closing(Session(cluster, new_prefix())) as session:
-        answers = list(map(session.run, steps, recorded))
+        answers = list(map(session.run, steps, recorded, strict=True))
     if suite.record:
         write_case(path, config, steps, answers)
         return

@@ -111,7 +111,7 @@ def _eventually(attempt):
     while True:
         try:
             return attempt()
-        except (AssertionError, OSError):
+        except AssertionError, OSError:
             if time.monotonic() > deadline:
                 raise
             time.sleep(0.2)

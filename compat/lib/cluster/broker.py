@@ -353,7 +353,7 @@ def serves(port, brokers=1):
 
             _size, _correlation_id, broker_count = struct.unpack(">iii", _receive(sock, 12))
             return broker_count >= brokers
-    except (OSError, EOFError):
+    except OSError, EOFError:
         return False
 
 

@@ -3,7 +3,7 @@ completed field.
 """
 
 import re
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -103,7 +103,7 @@ def test_reset_a_group_to_yesterday_noon(ctx, deployment, admin):
     """Apache Kafka's tools confirm the new offsets."""
     group, broker = ctx.unique("analytics"), deployment.brokers[1]
     deployment.ottla("group", "seek", group, "--topic", "orders", "--to", "end", "--yes")
-    noon = (datetime.now(timezone.utc) - timedelta(days=1)).replace(
+    noon = (datetime.now(UTC) - timedelta(days=1)).replace(
         hour=12, minute=0, second=0, microsecond=0
     )
     admin.find(group)

@@ -6,6 +6,6 @@
   <artifactId>ottla-testing-build</artifactId>
   <version>1</version>
   <dependencies>
-    <dependency><groupId>org.junit.jupiter</groupId><artifactId>junit-jupiter-api</artifactId><version>5.12.2</version></dependency>
+    <dependency><groupId>org.junit.jupiter</groupId><artifactId>junit-jupiter-api</artifactId><version>6.1.3</version></dependency>
   </dependencies>
 </project>

@@ -10,7 +10,7 @@ import json
 import sys
 import tempfile
 import uuid
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple
@@ -33,7 +33,7 @@ SCHEMAS = Path(__file__).parent / "schemas"
 # The settings of a serializer that determine where it writes the id of the schema.
 ID_IN_PREFIX = {}
 ID_IN_HEADER = {"schema.id.serializer": header_schema_id_serializer}
-WHEN = datetime(2026, 12, 1, 10, 30, 0, 123000, timezone.utc)
+WHEN = datetime(2026, 12, 1, 10, 30, 0, 123000, UTC)
 
 CUSTOMER = {
     "type": "record",
