@@ -1,6 +1,7 @@
 //! Requests that this node sends to other nodes, and their responses.
 
 use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Request};
 
 use super::{WireError, schema};
@@ -34,11 +35,25 @@ impl<T: Decodable> PeerResponseBody for T {
 
 impl<Q: Request + Sync> PeerRequest for Q {
     const KEY: i16 = <Q as Request>::KEY;
-    const VERSION_MAX: i16 = Q::VERSIONS.max;
+    const VERSION_MAX: i16 = last_with_topic_names(<Q as Request>::KEY, Q::VERSIONS.max);
     type Response = <Q as Request>::Response;
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         self.encode(frame, version).map_err(WireError::unencodable)
+    }
+}
+
+/// Limits the requests for offsets to the versions with topic names, because their senders do not
+/// look up topic ids. Returns `library_max` for all other APIs.
+const fn last_with_topic_names(key: i16, library_max: i16) -> i16 {
+    const OFFSET_COMMIT: i16 = ApiKey::OffsetCommit as i16;
+    const OFFSET_FETCH: i16 = ApiKey::OffsetFetch as i16;
+    const TXN_OFFSET_COMMIT: i16 = ApiKey::TxnOffsetCommit as i16;
+
+    match key {
+        OFFSET_COMMIT | OFFSET_FETCH => 9,
+        TXN_OFFSET_COMMIT => 5,
+        _ => library_max,
     }
 }
 
