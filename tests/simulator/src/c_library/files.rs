@@ -41,8 +41,8 @@ replace! {
         }
     }
 
-    fn read(fd: Fd, buffer: *mut u8, len: usize) -> isize where (fd >= FIRST_FD) {
-        let buffer = slice::from_raw_parts_mut(buffer, len);
+    fn read(fd: Fd, buffer: *mut c_void, len: usize) -> isize where (fd >= FIRST_FD) {
+        let buffer = slice::from_raw_parts_mut(buffer.cast(), len);
         match read_text(fd, buffer) {
             Some(len) => Ok(len),
             None => read_bytes(fd, None, buffer),
@@ -63,8 +63,8 @@ replace! {
         read_bytes(fd, Some(position), buffer)
     }
 
-    fn write(fd: Fd, bytes: *const u8, len: usize) -> isize where (fd >= FIRST_FD) {
-        write_bytes(fd, None, slice::from_raw_parts(bytes, len))
+    fn write(fd: Fd, bytes: *const c_void, len: usize) -> isize where (fd >= FIRST_FD) {
+        write_bytes(fd, None, slice::from_raw_parts(bytes.cast(), len))
     }
 
     fn writev(fd: Fd, parts: *const iovec, count: i32) -> isize where (fd >= FIRST_FD) {
