@@ -53,7 +53,9 @@ class Authority:
         certificate = directory / f"{name}.crt"
 
         authority_files = ["-keyout", authority_key, "-out", self.trust_store]
-        build.run([*new_certificate, "-subj", f"/CN={name}", *authority_files])
+        # Python's default TLS context requires this extension.
+        usage = ["-addext", "keyUsage=critical,keyCertSign,cRLSign"]
+        build.run([*new_certificate, "-subj", f"/CN={name}", *usage, *authority_files])
 
         build.run(
             [
