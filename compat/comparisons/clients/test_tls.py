@@ -41,6 +41,8 @@ class Stores:
             "CN=Test CA",
             "-ext",
             "bc:c",
+            "-ext",
+            "ku:c=keyCertSign,cRLSign",
         )
         self.keytool("ca.p12", "-exportcert", "-rfc", "-alias", "ca", "-file", self.path("ca.pem"))
         for kind in ("PKCS12", "JKS"):
