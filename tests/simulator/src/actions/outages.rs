@@ -127,7 +127,7 @@ pub async fn stalled_leader(cluster: &'static Cluster) -> Result<()> {
 
     let partition = TopicPartition::new(PROBE_TOPIC, index);
     must_despite_faults(&HEALTH_NAMES_CAUSE, "report a stalled leader", async || {
-        let partition = Some(&partition).filter(|_| !has_hanging_disk);
+        let partition = (!has_hanging_disk).then_some(&partition);
         availability::check_stall_is_reported(cluster, node, partition).await
     })
     .await;
