@@ -112,12 +112,12 @@ def source_steps():
         package = f"packaging/release --out $WORK/files-{target} --binary {binaries}"
         yield Step(f"files-{target}", f"packaging/build {target} --release; {package}")
 
-    # The first call compiles the simulator, which must not count as its CPU time.
+    # The first call compiles the simulator, which must not count as its CPU time. The result of a
+    # seed does not depend on the load of the machine, so these steps can run beside others.
     simulate = "just simulate --help; just simulate --from $SEED"
-    # 33 minutes on two cores leave a margin for an hour of CPU time.
     hour = r"^\d+ seeds, .* (?:[6-9]\d|\d{3,})\.\d CPU minutes, .*"
     for number in range(1, 7):
-        yield Step(f"simulation-{number}", f"{simulate} --minutes 33 --jobs 2", hour)
+        yield Step(f"simulation-{number}", f"{simulate} --cpu-minutes 60", hour, minutes_max=240)
     yield Step("simulation-twice", f"{simulate} --minutes 10 --twice", r"^\d+ seeds, .*")
 
     for path in relative("fuzz/fuzz_targets/*.rs"):

@@ -60,6 +60,9 @@ pub struct Campaign {
     /// Start no further seed after this time.
     #[arg(long)]
     minutes: Option<u64>,
+    /// Start no further seed after the seeds have used this CPU time.
+    #[arg(long, value_name = "MINUTES")]
+    cpu_minutes: Option<u64>,
     /// Stop after the first finding.
     #[arg(long)]
     fail_fast: bool,
@@ -99,11 +102,18 @@ impl SeedQueue<'_> {
     /// Takes the next seed, unless a limit or a signal has stopped the campaign.
     fn claim(&self) -> Option<u64> {
         let index = self.claims.fetch_add(1, Relaxed);
-        let Campaign { minutes, seeds, .. } = self.campaign;
+        let is_below = |limit: Option<u64>, used: u64| limit.is_none_or(|limit| used < limit);
 
-        let has_time = minutes.is_none_or(|limit| self.started_at.elapsed().as_secs() / 60 < limit);
-        let has_seeds = seeds.is_none_or(|limit| index < limit);
-        let continues = has_time && has_seeds && !self.is_stopped.load(Relaxed);
+        let continues = is_below(self.campaign.seeds, index)
+            && is_below(
+                self.campaign.minutes,
+                self.started_at.elapsed().as_secs() / 60,
+            )
+            && is_below(
+                self.campaign.cpu_minutes,
+                cpu_time_of_seeds().as_secs() / 60,
+            )
+            && !self.is_stopped.load(Relaxed);
         continues.then_some(self.first_seed.wrapping_add(index))
     }
 }
@@ -243,6 +253,16 @@ fn run_seed(seed: u64, job: usize) -> Result<Report> {
     })
 }
 
+/// Returns the CPU time of the seeds that have ended.
+///
+/// `cargo run` replaces its own process with this one, so the time includes that of a compilation.
+fn cpu_time_of_seeds() -> Duration {
+    let seconds = getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0, |usage| {
+        (usage.user_time() + usage.system_time()).num_seconds()
+    });
+    Duration::from_secs(seconds.unsigned_abs())
+}
+
 impl Totals {
     fn add(&mut self, seed: u64, report: Report) {
         self.seeds += 1;
@@ -260,9 +280,6 @@ impl Totals {
     }
 
     fn summary(&self) -> String {
-        let cpu_s = getrusage(UsageWho::RUSAGE_CHILDREN).map_or(0, |usage| {
-            (usage.user_time() + usage.system_time()).num_seconds()
-        });
         let faults: u64 = FAULTS
             .iter()
             .chain(LOSSES)
@@ -275,7 +292,7 @@ impl Totals {
             self.seeds,
             self.simulated.as_secs_f64() / 3600.0,
             self.count("nodes") as f64 / self.seeds.max(1) as f64,
-            cpu_s as f64 / 60.0,
+            cpu_time_of_seeds().as_secs_f64() / 60.0,
             self.count("verified records"),
             self.findings
         )
