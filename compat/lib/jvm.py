@@ -125,6 +125,9 @@ def java_command(heap, *rest):
         heap,
         *LOW_CPU_OPTIONS,
         *archive,
+        # The JVM would print a warning when a codec loads its library. With --enable-native-access,
+        # it prints an error about the archive instead.
+        "--illegal-native-access=allow",
         # Kafka's tools print times and numbers in the locale and time zone of the JVM.
         "-Duser.language=en",
         "-Duser.country=US",

@@ -36,10 +36,11 @@ appender.c.layout.type=PatternLayout
 appender.c.layout.pattern=[%d] %p %m (%c)%n
 L
 
+# jvm.py explains the options.
 cat >"$new/bin/kafka-run-class.sh" <<L
 #!/bin/bash
 exec java \${KAFKA_HEAP_OPTS:--Xmx256m} -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:SharedArchiveFile="$home/classes.jsa" \\
-  -Xlog:disable -Xlog:all=error:stderr \${KAFKA_OPTS:-} \\
+  -Xlog:disable -Xlog:all=error:stderr --illegal-native-access=allow \${KAFKA_OPTS:-} \\
   -Dlog4j2.configurationFile="$home/config/log4j2.properties" -cp "$home/libs/*" "\$@"
 L
 grep -v '^#' "$here/kafka-tools.txt" | while read -r tool class; do
