@@ -177,8 +177,10 @@ def karapace():
     )
 
     def install():
+        need("micromamba")
         shutil.rmtree(venv, ignore_errors=True)
-        run([sys.executable, "-m", "venv", venv])
+        # The packages that this release pins have no builds for a current Python.
+        run(["micromamba", "create", "-y", "-p", venv, "-c", "conda-forge", "python=3.11", "pip"])
         run([venv / "bin" / "pip", "install", "--quiet", "-r", here / "requirements.txt"])
         run(
             [venv / "bin" / "pip", "install", "--quiet", "--no-deps", source],

@@ -1,7 +1,7 @@
 """Karapace, a schema registry that keeps all its state in a compacted topic of one partition, and
 elects its primary by a group of protocol `sr`.
 
-It is in no package registry: these checks run with `--outside` (see README.md).
+It is in no package registry: these checks run with `-m outside` (see README.md).
 """
 
 import json
