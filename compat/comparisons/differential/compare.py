@@ -350,6 +350,13 @@ def is_deletion_offset(difference):
     return is_raised and re.search(deletion, print_earlier_steps(difference))
 
 
+def is_compressed_size(difference):
+    """Returns whether the brokers may have compressed batches, to sizes within a tenth."""
+    codec = r"compression\.type'[^{}]{0,40}'(gzip|snappy|lz4|zstd)'"
+    is_close = abs(difference.kafka - difference.ottla) <= difference.kafka / 10
+    return is_close and re.search(codec, f"{difference.config}{difference.steps}")
+
+
 def has_reversed_batch(difference):
     ranges = re.findall(r"'FirstOffset': (-?\d+), 'LastOffset': (-?\d+)", str(difference.steps))
     return any(int(first) > int(last) for first, last in ranges)
@@ -456,6 +463,11 @@ ACCEPTED = [
         quote="Produce without records",
         name=r"Produce_timeout_value",
         condition=request_has("'Records': None"),
+    ),
+    Rule(
+        quote="A batch that the broker compresses can have another size",
+        name=r"DescribeLogDirs\..*PartitionSize_value_value",
+        condition=is_compressed_size,
     ),
     Rule(
         quote="Rejected batches always have an error message",
