@@ -383,6 +383,10 @@ class Generator:
             mutation.struct[mutation.name] = value
             self.is_malformed = value in mutation.malformed
 
+        # A producer receives its id and its epoch together.
+        if api == "TxnOffsetCommit":
+            self.is_malformed |= (request["ProducerId"] == -1) != (request["ProducerEpoch"] == -1)
+
         # Without assignments, the controllers would place the partitions on different brokers.
         may_place_partitions = len(self.nodes) > 1 and api in ("CreateTopics", "CreatePartitions")
         if may_place_partitions and not all(topic["Assignments"] for topic in request["Topics"]):
