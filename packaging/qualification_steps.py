@@ -115,9 +115,9 @@ def source_steps():
     # The first call compiles the simulator, which must not count as its CPU time. The result of a
     # seed does not depend on the load of the machine, so these steps can run beside others.
     simulate = "just simulate --help; just simulate --from $SEED"
-    hour = r"^\d+ seeds, .* (?:[6-9]\d|\d{3,})\.\d CPU minutes, .*"
-    for number in range(1, 7):
-        yield Step(f"simulation-{number}", f"{simulate} --cpu-minutes 60", hour, minutes_max=240)
+    half_hour = r"^\d+ seeds, .* [3-9]\d\.\d CPU minutes, .*"
+    for number in range(1, 13):
+        yield Step(f"simulation-{number}", f"{simulate} --cpu-minutes 30", half_hour)
     yield Step("simulation-twice", f"{simulate} --minutes 10 --twice", r"^\d+ seeds, .*")
 
     for path in relative("fuzz/fuzz_targets/*.rs"):
