@@ -110,9 +110,11 @@ FORMATS = [
         for name in ("transaction", "group", "share", "streams", "eligible.leader.replicas")
     ),
 ]
-# These identify the node, need a plugin, delay writes, or fill the tmpfs of the campaign.
+# These identify the node, need a plugin, delay writes, close connections after a millisecond, or
+# fill the tmpfs of the campaign.
 NOT_GENERATED = re.compile(
-    r"broker\.id|node\.id|remote\.log\.storage\.system\.enable|unstable\..*|.*\.linger\.ms|.*preallocate"
+    r"broker\.id|node\.id|remote\.log\.storage\.system\.enable|unstable\..*|.*\.linger\.ms"
+    r"|connections\.max\.reauth\.ms|.*preallocate"
 )
 
 
