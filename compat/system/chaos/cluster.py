@@ -295,6 +295,18 @@ class ChaosCluster(Cluster):
 
         eventually(is_in_sync, "all replicas are in sync", self.recovery_timeout_s, interval_s=0.4)
 
+    def wait_for_preferred_leaders(self, topic):
+        """Waits until the first replica leads each partition of the topic."""
+
+        def are_preferred():
+            for node in self.brokers:
+                for name, state in _partitions(self._metadata(node)).items():
+                    is_preferred = state["LeaderId"] == state["ReplicaNodes"][0]
+                    expect(is_preferred or not name.startswith(topic), f"{name} has {state}")
+            return True
+
+        eventually(are_preferred, "the leaders return", self.recovery_timeout_s, interval_s=0.4)
+
     def wait_until_repaired(self):
         """Scrubs the damaged nodes until they are intact, in place of the weekly pass. Later damage
         then cannot hit the last copy of a record.

@@ -39,8 +39,8 @@ SHORT_RETENTION = {"retention.ms": 60_000, "segment.ms": 10_000}
 def run(schedule, checker, end):
     """Injects faults until the time `end`, and adds the measurements to the schedule's report."""
     cluster = schedule.cluster
-    topics = LOAD_TOPICS | {MEASURED_TOPIC: SHORT_RETENTION}
-    cluster.create_topics([_new_topic(name, configs) for name, configs in topics.items()])
+    load_topics = [_new_topic(name, configs) for name, configs in LOAD_TOPICS.items()]
+    cluster.create_topics([*load_topics, _measured_topic(cluster)])
 
     clients = RealClients(cluster)
     pids = {node_id: cluster[node_id].process.pid for node_id in cluster.plan.observed}
@@ -51,6 +51,8 @@ def run(schedule, checker, end):
         schedule.recover()
         clients.load.step("period", set(cluster.plan.kinds))
 
+        # A leader change during the measurement would determine its p99.
+        cluster.wait_for_preferred_leaders(MEASURED_TOPIC)
         sample = {"p99 in ms": clients.p99_ms()}
         for node_id, pid in pids.items():
             assert cluster[node_id].process.pid == pid, f"node {node_id} was restarted"
@@ -115,6 +117,24 @@ def _new_topic(name, configs):
         "ReplicationFactor": REPLICAS,
         "Configs": [{"Name": key, "Value": str(value)} for key, value in configs.items()],
     }
+
+
+def _measured_topic(cluster):
+    """Returns a topic whose latency depends on the broker that is never restarted.
+
+    That broker leads all partitions. Each has one follower, because the checker keeps reassigning
+    partitions with three replicas. No follower is a JVM, whose speed depends on its last start.
+    """
+    brokers = [node.id for node in cluster.brokers if node.kind == "ottla"]
+    (leader,) = set(brokers) & set(cluster.plan.observed)
+    followers = [broker for broker in brokers if broker != leader]
+
+    assignments = [
+        {"PartitionIndex": index, "BrokerIds": [leader, follower]}
+        for index, follower in enumerate(followers)
+    ]
+    placement = {"NumPartitions": -1, "ReplicationFactor": -1, "Assignments": assignments}
+    return _new_topic(MEASURED_TOPIC, SHORT_RETENTION) | placement
 
 
 def _descriptors(pid):
