@@ -180,7 +180,7 @@ impl MarkerWriter {
         let Some(partition) = self.replicas.by_name(&name.topic, name.partition) else {
             return ready(ErrorCode::UnknownTopicOrPartition).boxed();
         };
-        if marker.producer_id < 0 || marker.producer_epoch < 0 {
+        if marker.producer_id < 0 || marker.producer_epoch < 0 || marker.transaction_version < 0 {
             return ready(ErrorCode::InvalidRequest).boxed();
         }
 
