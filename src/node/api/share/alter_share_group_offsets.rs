@@ -16,7 +16,7 @@ use ottla_coordinator::command::AlterTopic;
 use ottla_coordinator::request::AlterShareStates;
 use ottla_metadata::Image;
 
-use super::common::{PartitionErrors, initialize_states, is_share_protocol_enabled};
+use super::common::{PartitionErrors, alter_states, is_share_protocol_enabled};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{error_message, message, topic_name};
 use crate::groups::common::owned;
@@ -56,7 +56,7 @@ pub fn handle(
             Err(error) => return failed(error),
         };
 
-        let state_errors = initialize_states(&node, &group_id, states).await;
+        let state_errors = alter_states(&node, &group_id, states).await;
         for (name, partitions) in results {
             let topic_id = topic_id(&image, &name);
             let errors = final_errors(topic_id, partitions, &state_errors);

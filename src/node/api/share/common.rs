@@ -39,7 +39,39 @@ pub fn report_step(
 
 /// Initializes the state of partitions that a group starts to read, and reports the outcome to the
 /// group coordinator.
-pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) -> PartitionErrors {
+///
+/// If one partition fails, the next heartbeat initializes all of them again, as in Kafka. Retried
+/// alone, it would count as a new partition of its topic, and ignore `share.auto.offset.reset`.
+pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) {
+    let operations = initializations(states);
+    let partitions = group_by_topic(operations.iter().map(|(partition, _)| partition));
+    let (_, errors) = submit_operations(node, group_id, operations).await;
+
+    let step = if errors.is_empty() {
+        ShareStatesStep::Initialized(partitions)
+    } else {
+        ShareStatesStep::NotInitialized(partitions)
+    };
+    report_or_log(node, group_id, step).await;
+}
+
+/// Sets the start offsets of an administrator, and reports the outcome to the group coordinator.
+/// Each partition succeeds or fails alone.
+pub async fn alter_states(node: &Node, group_id: &str, states: NewStates) -> PartitionErrors {
+    let (initialized, errors) = submit_operations(node, group_id, initializations(states)).await;
+
+    if !initialized.is_empty() {
+        report_or_log(node, group_id, ShareStatesStep::Initialized(initialized)).await;
+    }
+    if !errors.is_empty() {
+        let failed = group_by_topic(errors.keys());
+        report_or_log(node, group_id, ShareStatesStep::NotInitialized(failed)).await;
+    }
+
+    errors
+}
+
+fn initializations(states: NewStates) -> Vec<(TopicIdPartition, InitializeState)> {
     let mut operations = Vec::new();
     for (topic_id, start_offsets) in states.start_offsets {
         for (partition, start_offset) in start_offsets {
@@ -54,17 +86,7 @@ pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) -
             operations.push((id, operation));
         }
     }
-    let (initialized, errors) = submit_operations(node, group_id, operations).await;
-
-    if !initialized.is_empty() {
-        report_or_log(node, group_id, ShareStatesStep::Initialized(initialized)).await;
-    }
-    if !errors.is_empty() {
-        let failed = group_by_topic(errors.keys());
-        report_or_log(node, group_id, ShareStatesStep::NotInitialized(failed)).await;
-    }
-
-    errors
+    operations
 }
 
 /// Reports the outcome of an initialization. A failure is only logged, because the initialization
