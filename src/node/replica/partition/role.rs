@@ -130,3 +130,30 @@ pub(super) fn check_epoch(role: &Role, current_leader_epoch: i32) -> Result<(), 
         std::cmp::Ordering::Greater => Err(ReplicaError::UnknownLeaderEpoch),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn only_brief_readers_overtake_a_waiting_writer() {
+        let lock = RoleLock::new(Role::Idle { epoch: 1 });
+
+        thread::scope(|scope| {
+            let hanging_append = lock.read();
+            scope.spawn(|| *lock.write() = Role::Idle { epoch: 2 });
+            while !lock.turnstile.is_locked() {
+                thread::yield_now();
+            }
+
+            let next_append = scope.spawn(|| lock.read().epoch());
+            let brief_read = scope.spawn(|| lock.read_briefly().epoch());
+            assert_eq!(brief_read.join().unwrap(), 1);
+
+            drop(hanging_append);
+            assert_eq!(next_append.join().unwrap(), 2);
+        });
+    }
+}
