@@ -43,6 +43,7 @@ mod produce;
 pub mod quorum;
 mod security;
 pub mod share_group_state;
+mod spare_buffer;
 #[cfg(test)]
 mod tests;
 mod traffic;

@@ -11,6 +11,7 @@ mod gzip;
 mod limit;
 mod lz4;
 mod snappy;
+mod spares;
 mod zstd;
 
 use std::io::{self, BufRead};
