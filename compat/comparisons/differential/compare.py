@@ -550,7 +550,7 @@ ACCEPTED = [
         name=(
             r"(Join|Leave)Group(\.ErrorCode_"
             rf"({Error.INCONSISTENT_GROUP_PROTOCOL}|{Error.UNKNOWN_SERVER_ERROR})_\d+"
-            r"|_value_(waiting|timeout)|_waiting_value)"
+            r"|_value_(waiting|timeout)|_waiting_value)|SyncGroup_value_(waiting|timeout)"
         ),
         condition=has_repeated_protocol,
     ),
