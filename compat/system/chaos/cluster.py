@@ -30,6 +30,8 @@ REPLICAS = 3
 TOPIC_ID_SUFFIX_LENGTH = 23
 # Topics with compaction or a short retention have names with this prefix.
 CLEANED_PREFIX = "cleaned-"
+# The topic in which endurance.py measures the latency. It has a short retention.
+MEASURED_TOPIC = f"{CLEANED_PREFIX}measured"
 METADATA_DIRECTORY = "__cluster_metadata-0"
 SETTINGS = {
     **history.SETTINGS,

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from compat.comparisons.cluster.load import KEPT, Load
 from compat.lib import toolchains
-from compat.system.chaos.cluster import CLEANED_PREFIX, REPLICAS
+from compat.system.chaos.cluster import CLEANED_PREFIX, MEASURED_TOPIC, REPLICAS
 from compat.system.chaos.network import Host
 
 PERIODS = 12
@@ -30,9 +30,8 @@ GROWTH_MAX = {"memory": 1.25, "descriptors": 1.25, "p99": 2}
 DESCRIPTORS_BY_ROLE = 24
 SEGMENT_FILE = re.compile(r"/\d{20}\.(log|index|timeindex|txnindex)$")
 
-# The topics of the Java clients, and that of the measurement, with their configs.
+# The topics of the Java clients, with their configs.
 LOAD_TOPICS = {"written": {}, "copied": {}, f"{CLEANED_PREFIX}kept": KEPT}
-MEASURED_TOPIC = f"{CLEANED_PREFIX}measured"
 SHORT_RETENTION = {"retention.ms": 60_000, "segment.ms": 10_000}
 
 
@@ -94,6 +93,8 @@ class RealClients:
             "security.protocol": "SSL",
             "ssl.truststore.type": "PEM",
             "ssl.truststore.location": self.trust_store,
+            # After a failover, a coordinator compares its clock with that of its predecessor.
+            "transaction.timeout.ms": 600_000,
         }
         self.load = Load(
             cluster.directory, self.addresses, LOAD_TOPICS, settings=settings, prefix=self.prefix

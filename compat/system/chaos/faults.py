@@ -15,7 +15,7 @@ from enum import Enum
 
 from compat.lib import disks
 from compat.system.chaos import limits
-from compat.system.chaos.cluster import METADATA_DIRECTORY
+from compat.system.chaos.cluster import MEASURED_TOPIC, METADATA_DIRECTORY
 from compat.system.chaos.network import CLIENTS, CONTROLLER_PORT
 
 # Produce, TxnOffsetCommit, EndTxn, WriteTxnMarkers, AddPartitionsToTxn and AlterPartition.
@@ -387,11 +387,15 @@ def slow_disk(injection):
 
 
 def _segments_by_partition(node):
-    """Returns one list for each partition, with its `.log` files from the oldest to the active."""
+    """Returns one list for each partition, with its `.log` files from the oldest to the active.
+
+    It omits the topic with a short retention, whose other replicas may have deleted a segment.
+    """
     return [
         sorted(directory.glob("*.log"))
         for directory in sorted(node.data_dir.iterdir())
         if re.fullmatch(PARTITION_DIRECTORY, directory.name)
+        and not directory.name.startswith(MEASURED_TOPIC)
     ]
 
 
