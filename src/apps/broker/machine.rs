@@ -24,23 +24,22 @@ pub fn configure_allocator() {
 
 /// Returns the parameters of `mallopt` with their values.
 #[cfg(target_env = "gnu")]
-fn allocator_settings() -> [(i32, i32); 3] {
+fn allocator_settings() -> Vec<(i32, i32)> {
     use nix::libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, M_TRIM_THRESHOLD};
 
-    // By default, there are up to eight arenas for each core of the host, and the blocking threads
-    // fill them over hours. The worker threads, the main thread and the two threads of the logger
-    // still get one each.
+    // Each arena keeps about twice the largest buffer that it has served. By default, there are up
+    // to eight for each core of the host, and the blocking threads fill them over hours. The worker
+    // threads, the main thread and the two threads of the logger still get one each.
     let arenas = i32::try_from(ottla_base::per_core::cores() + 4).unwrap_or(i32::MAX);
+    let mut settings = vec![(M_ARENA_MAX, arenas)];
 
-    // By default, both thresholds rise with the largest buffer that was ever freed, and each arena
-    // then keeps twice its size. With these values, allocations from 512 KiB on get their own
-    // mapping, which `free` returns to the kernel, and an arena shrinks once 1 MiB at its top is
-    // unused. Frequent requests and responses of that size must therefore reuse their buffers.
-    [
-        (M_ARENA_MAX, arenas),
-        (M_MMAP_THRESHOLD, 512 << 10),
-        (M_TRIM_THRESHOLD, 1 << 20),
-    ]
+    // A burst of large requests would otherwise occupy three times `queued.max.request.bytes`.
+    // Allocations from 512 KiB on get their own mapping, which `free` returns to the kernel. The
+    // heap shrinks once 1 MiB at its top is unused.
+    if memory_bytes().is_some_and(|bytes| bytes <= 1 << 30) {
+        settings.extend([(M_MMAP_THRESHOLD, 512 << 10), (M_TRIM_THRESHOLD, 1 << 20)]);
+    }
+    settings
 }
 
 /// The soft limit on open files.

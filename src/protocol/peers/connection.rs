@@ -15,7 +15,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -24,7 +24,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::connect::Stream;
 use super::memory::Memory;
-use super::spare_buffer::SpareBuffer;
 
 /// Maximum number of requests in flight. Further callers wait before they send.
 const IN_FLIGHT_MAX: usize = 64;
@@ -339,20 +338,11 @@ async fn read_responses(
     let mut reader = BufReader::with_capacity(READ_BYTES, reader);
     let mut bytes_max = response_bytes_max.min(FIRST_RESPONSE_BYTES_MAX);
     let mut initial_bytes = INITIAL_RESPONSE_BYTES;
-    let mut spare = SpareBuffer::default();
 
     loop {
-        let read = read_frame(
-            &mut reader,
-            &mut spare,
-            initial_bytes,
-            bytes_max,
-            memory,
-            progress,
-        );
         let frame = tokio::select! {
             biased;
-            frame = read => frame?,
+            frame = read_frame(&mut reader, initial_bytes, bytes_max, memory, progress) => frame?,
             () = in_flight.overdue(progress) => return Err(io::ErrorKind::TimedOut.into()),
         };
 
@@ -413,18 +403,16 @@ async fn read_frame_size(
 /// received data, which copies it.
 async fn read_frame(
     reader: &mut BufReader<ReadHalf<Stream>>,
-    spare: &mut SpareBuffer,
     initial_bytes: usize,
     bytes_max: usize,
     memory: &Memory,
     progress: &FrameProgress,
 ) -> io::Result<Bytes> {
-    spare.expire(reader).await?;
     let size = read_frame_size(reader, bytes_max).await?;
 
     // A large response counts towards the caller's memory limit until its last slice is dropped.
     let reservation = memory.reserve_response(size).map_err(io::Error::other)?;
-    let mut frame = spare.take(size);
+    let mut frame = BytesMut::new();
     while frame.len() < size {
         let missing_bytes = size - frame.len();
         // The buffer grows by what has arrived so far, or by `initial_bytes` if that is more, but
@@ -447,10 +435,5 @@ async fn read_frame(
         }
     }
 
-    // A spare buffer would not count towards the memory limit.
-    if memory.is_limited() {
-        Ok(reservation.attach(frame.freeze()))
-    } else {
-        Ok(spare.keep(frame))
-    }
+    Ok(reservation.attach(frame.freeze()))
 }

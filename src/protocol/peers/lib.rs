@@ -43,7 +43,6 @@ mod produce;
 pub mod quorum;
 mod security;
 pub mod share_group_state;
-mod spare_buffer;
 #[cfg(test)]
 mod tests;
 mod traffic;

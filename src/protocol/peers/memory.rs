@@ -69,10 +69,6 @@ impl Memory {
         }
     }
 
-    pub(super) fn is_limited(&self) -> bool {
-        self.limit.is_some()
-    }
-
     /// Reserves the memory for a response of another node, or of this one.
     pub(super) fn reserve_response(&self, bytes: usize) -> Result<Reservation, MemoryExhausted> {
         if bytes <= UNRESERVED_BYTES_MAX {

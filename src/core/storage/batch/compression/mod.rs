@@ -11,7 +11,6 @@ mod gzip;
 mod limit;
 mod lz4;
 mod snappy;
-mod spares;
 mod zstd;
 
 use std::io::{self, BufRead};

@@ -8,8 +8,6 @@
 
 use std::io::{self, BufRead, Read};
 
-use super::spares::{SPARE_BYTES_MAX, Spares};
-
 const HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 /// First four bytes of a snappy-java stream header, which may follow a block if streams are
 /// concatenated. No block has this length, because it would be negative as an `i32`.
@@ -24,10 +22,6 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// is rounded up. Blocks that claim a larger decompressed size are rejected before memory is
 /// allocated.
 const EXPANSION_MAX: usize = 22;
-/// Decompressed size from which a block is large. librdkafka writes a whole batch as one block.
-const LARGE_BLOCK_BYTES: usize = 256 << 10;
-
-static LARGE_BLOCKS: Spares<Vec<u8>> = Spares::new();
 
 /// Decompresses one block at a time.
 pub(super) struct Decoder<'a> {
@@ -99,16 +93,6 @@ impl<'a> Decoder<'a> {
     }
 }
 
-impl Drop for Decoder<'_> {
-    fn drop(&mut self) {
-        if (LARGE_BLOCK_BYTES..=SPARE_BYTES_MAX).contains(&self.block.capacity()) {
-            // No later batch may see the records of this one, not even after an error.
-            self.block.clear();
-            LARGE_BLOCKS.keep(std::mem::take(&mut self.block));
-        }
-    }
-}
-
 impl BufRead for Decoder<'_> {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
         // This is a loop because a block can be empty.
@@ -124,9 +108,6 @@ impl BufRead for Decoder<'_> {
                 ));
             }
 
-            if len >= LARGE_BLOCK_BYTES && self.block.capacity() < LARGE_BLOCK_BYTES {
-                self.block = LARGE_BLOCKS.take().unwrap_or_default();
-            }
             self.block.resize(len, 0);
             let written = snap::raw::Decoder::new().decompress(block, &mut self.block)?;
             self.block.truncate(written);

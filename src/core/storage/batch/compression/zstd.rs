@@ -13,7 +13,6 @@ use ::zstd::zstd_safe::{
 };
 
 use super::copy::{BUFFER_BYTES, copy_into};
-use super::spares::{SPARE_BYTES_MAX, Spares};
 
 /// Maximum window size as a power of two: 128 MiB, the default limit of zstd and Kafka. The
 /// operating system allocates the window's memory only as it is filled, so the limit of the
@@ -24,9 +23,8 @@ const LEVEL_DEFAULT: i32 = 3;
 /// format.
 const SHORT_BYTES_MAX: usize = 128 << 10;
 
-/// The contexts that have decoded a long stream. The operating system allocates a window as the
-/// output fills it, so these occupy too much memory to keep one for each thread.
-static FILLED_DECODERS: Spares<DCtx<'static>> = Spares::new();
+/// Maximum size of a context that is kept for reuse. It has room for the default window of 2 MiB.
+const CONTEXT_BYTES_MAX: usize = 3 << 20;
 
 thread_local! {
     static DECODER: Cell<Option<DCtx<'static>>> = const { Cell::new(None) };
@@ -36,15 +34,8 @@ thread_local! {
 pub(super) fn decoder(blob: &[u8]) -> io::Result<impl BufRead + '_> {
     reject_legacy_frames(blob)?;
 
-    let own_context = DECODER.take();
-    let filled_context = own_context
-        .is_none()
-        .then(|| FILLED_DECODERS.take())
-        .flatten();
-    let was_filled = filled_context.is_some();
-
-    let mut context = own_context
-        .or(filled_context)
+    let mut context = DECODER
+        .take()
         .or_else(DCtx::try_create)
         .ok_or(io::ErrorKind::OutOfMemory)?;
     context
@@ -55,20 +46,17 @@ pub(super) fn decoder(blob: &[u8]) -> io::Result<impl BufRead + '_> {
         context: Some(context),
         input: InBuffer::around(blob),
         output_bytes: 0,
-        was_filled,
     };
     Ok(BufReader::with_capacity(BUFFER_BYTES, decoder))
 }
 
 struct Decoder<'a> {
-    /// `None` after the last frame. The context is kept for reuse only at that point. After an
+    /// `None` after the last frame. The context returns to `DECODER` only at that point. After an
     /// error it is dropped, so that the state of an invalid batch cannot affect the next one.
     context: Option<DCtx<'static>>,
     input: InBuffer<'a>,
     /// Number of bytes decompressed so far.
     output_bytes: usize,
-    /// Whether the context has decoded a long stream before.
-    was_filled: bool,
 }
 
 impl Read for Decoder<'_> {
@@ -102,18 +90,17 @@ impl Read for Decoder<'_> {
 }
 
 impl Decoder<'_> {
-    /// Ends the stream after its last frame, and keeps the context for reuse unless it is large.
+    /// Ends the stream after its last frame, and keeps the context for reuse if it occupies little
+    /// memory.
     fn finish(&mut self) {
-        let is_small = |context: &DCtx<'_>| context.sizeof() <= SPARE_BYTES_MAX;
-        let Some(context) = self.context.take().filter(is_small) else {
-            return;
-        };
-
-        if self.was_filled || self.output_bytes > SHORT_BYTES_MAX {
-            FILLED_DECODERS.keep(context);
-        } else {
-            DECODER.set(Some(context));
-        }
+        // The operating system allocates the window as the output fills it. After a long stream, an
+        // idle context would keep all that memory.
+        let is_window_mostly_unused = self.output_bytes <= SHORT_BYTES_MAX;
+        let reusable_context = self
+            .context
+            .take()
+            .filter(|context| is_window_mostly_unused && context.sizeof() <= CONTEXT_BYTES_MAX);
+        DECODER.set(reusable_context);
     }
 }
 
@@ -160,7 +147,7 @@ pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<V
     encoder.write_all(&prefix)?;
     let compressed = copy_into(from, encoder, BUFFER_BYTES)?.finish()?;
 
-    let is_small = context.sizeof() <= SPARE_BYTES_MAX;
+    let is_small = context.sizeof() <= CONTEXT_BYTES_MAX;
     ENCODER.set(is_small.then_some(context));
     Ok(compressed)
 }
