@@ -20,7 +20,7 @@
 //! The decoder of the library accepts some frames that the Java consumer cannot read.
 //! [`check_frame`] rejects them before they reach the log.
 
-use std::io::{self, BufRead};
+use std::io::{self, BufRead, Cursor, Read};
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
@@ -40,6 +40,12 @@ const CONTENT_SIZE_FLAG: u8 = 0x08;
 const BLOCK_CHECKSUM_FLAG: u8 = 0x10;
 const INDEPENDENT_BLOCKS_FLAG: u8 = 0x20;
 
+/// Position of the *block descriptor*, the byte with the code of the maximum block size.
+const BLOCK_DESCRIPTOR_AT: usize = MAGIC.len() + 1;
+const SIZE_CODE_MASK: u8 = 0x70;
+/// The codes for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
+const SIZE_CODES: [u8; 4] = [0x40, 0x50, 0x60, 0x70];
+
 /// Flag in the block size that marks an uncompressed block.
 const UNCOMPRESSED: u32 = 1 << 31;
 
@@ -58,6 +64,11 @@ const NO_END_MARK: &str = "the lz4 frame has no end mark";
 /// Rejects the frames that [`decoder`] accepts and the Java consumer cannot read. Like Kafka, it
 /// ignores the bytes after the end mark.
 pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
+    largest_block_bytes(blob).map(drop)
+}
+
+/// Checks a frame, and returns the size of its largest block, before or after decompression.
+fn largest_block_bytes(blob: &[u8]) -> Result<usize, &'static str> {
     let Some(&[flags, block_descriptor, ..]) = blob.strip_prefix(&MAGIC) else {
         return Err("the records are not in the lz4 frame format");
     };
@@ -67,7 +78,8 @@ pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
 
     let header_bytes = descriptor_end(flags) + HEADER_CHECKSUM_BYTES;
     let blocks = blob.get(header_bytes..).ok_or(NO_END_MARK)?;
-    let after_end_mark = check_blocks(blocks, flags, plain_block_bytes_max(block_descriptor))?;
+    let (largest_bytes, after_end_mark) =
+        check_blocks(blocks, flags, plain_block_bytes_max(block_descriptor))?;
 
     // The decoder usually notices a missing content checksum. It does not if the end mark has the
     // flag `UNCOMPRESSED`, because it takes such a mark for an empty block.
@@ -75,18 +87,22 @@ pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
     if announces_checksum && after_end_mark.len() < CHECKSUM_BYTES {
         return Err("the lz4 frame has no content checksum");
     }
-    Ok(())
+    Ok(largest_bytes)
 }
 
 /// Returns the maximum decompressed size of a block, which the frame header declares.
 fn plain_block_bytes_max(block_descriptor: u8) -> usize {
-    // The codes 4 to 7 stand for 64 KiB, 256 KiB, 1 MiB and 4 MiB.
-    let size_code = (block_descriptor >> 4) & 0x07;
+    let size_code = (block_descriptor & SIZE_CODE_MASK) >> 4;
     1 << (8 + 2 * size_code)
 }
 
-/// Checks the blocks of a frame, and returns the bytes after the end mark.
-fn check_blocks(blocks: &[u8], flags: u8, plain_bytes_max: usize) -> Result<&[u8], &'static str> {
+/// Checks the blocks of a frame, and returns the size of the largest one and the bytes after the
+/// end mark.
+fn check_blocks(
+    blocks: &[u8],
+    flags: u8,
+    plain_bytes_max: usize,
+) -> Result<(usize, &[u8]), &'static str> {
     let checksum_bytes = if flags & BLOCK_CHECKSUM_FLAG == 0 {
         0
     } else {
@@ -94,6 +110,7 @@ fn check_blocks(blocks: &[u8], flags: u8, plain_bytes_max: usize) -> Result<&[u8
     };
 
     let mut rest = blocks;
+    let mut largest_bytes = 0;
     loop {
         let (size_field, after_size) = rest.split_first_chunk::<4>().ok_or(NO_END_MARK)?;
         let size_field = u32::from_le_bytes(*size_field);
@@ -102,34 +119,36 @@ fn check_blocks(blocks: &[u8], flags: u8, plain_bytes_max: usize) -> Result<&[u8
 
         let is_end_mark = block_bytes == 0;
         if is_end_mark {
-            return Ok(after_size);
+            return Ok((largest_bytes, after_size));
         }
 
         let (block, after_block) = after_size
             .split_at_checked(block_bytes)
             .ok_or(NO_END_MARK)?;
-        if is_compressed && !is_valid_block(block, plain_bytes_max) {
-            return Err("a block of the lz4 frame is empty or has an invalid end");
+        largest_bytes = largest_bytes.max(block_bytes);
+        if is_compressed {
+            let plain_bytes = plain_block_bytes(block, plain_bytes_max)
+                .ok_or("a block of the lz4 frame is empty or has an invalid end")?;
+            largest_bytes = largest_bytes.max(plain_bytes);
         }
+
         rest = after_block.get(checksum_bytes..).ok_or(NO_END_MARK)?;
     }
 }
 
-/// Returns whether a compressed block has data and follows the rules for the end of a block.
-/// liblz4 and lz4-java enforce these rules, and [`decoder`] does not.
+/// Returns the decompressed size of a block, if it has data and follows the rules for the end of a
+/// block. liblz4 and lz4-java enforce these rules, and [`decoder`] does not.
 ///
 /// This loop runs for every sequence of every produced batch. It advances an index, because
 /// shortening a slice instead needs a quarter more instructions.
-fn is_valid_block(block: &[u8], plain_bytes_max: usize) -> bool {
+fn plain_block_bytes(block: &[u8], plain_bytes_max: usize) -> Option<usize> {
     let mut position = 0;
     let mut plain_bytes = 0;
 
     while let Some(&token) = block.get(position) {
         position += TOKEN_BYTES;
 
-        let Some(literal_bytes) = read_length(token >> 4, block, &mut position) else {
-            return false;
-        };
+        let literal_bytes = read_length(token >> 4, block, &mut position)?;
         position += literal_bytes;
         plain_bytes += literal_bytes;
 
@@ -137,28 +156,26 @@ fn is_valid_block(block: &[u8], plain_bytes_max: usize) -> bool {
         if is_last_sequence {
             // If the block has no data, the decoder stops, whereas Java continues with the next
             // block. Consumers would then see records that were not validated.
-            return plain_bytes > 0;
+            return (plain_bytes > 0).then_some(plain_bytes);
         }
 
         let match_starts_too_late = plain_bytes + MATCH_MARGIN_BYTES > plain_bytes_max;
         if match_starts_too_late {
-            return false;
+            return None;
         }
 
         position += OFFSET_BYTES;
-        let Some(extra_match_bytes) = read_length(token & 0x0f, block, &mut position) else {
-            return false;
-        };
+        let extra_match_bytes = read_length(token & 0x0f, block, &mut position)?;
         plain_bytes += MATCH_BYTES_MIN + extra_match_bytes;
 
         let lacks_last_literals = position + TOKEN_BYTES + LAST_LITERALS_MIN > block.len();
         if lacks_last_literals {
-            return false;
+            return None;
         }
     }
 
     // The block has no token at all.
-    false
+    None
 }
 
 /// Returns the length of literals or of a match, which starts with four bits of the token. If they
@@ -188,7 +205,36 @@ fn descriptor_end(flags: u8) -> usize {
 }
 
 pub(super) fn decoder(blob: &[u8]) -> impl BufRead + '_ {
-    FrameDecoder::new(blob)
+    let header = header_for_actual_blocks(blob).unwrap_or_default();
+    let rest = blob.get(header.len()..).unwrap_or_default();
+    FrameDecoder::new(Cursor::new(header).chain(rest))
+}
+
+/// Returns the header of a valid frame with the smallest maximum block size that fits its blocks.
+/// Returns `None` if the decoder should read the original header.
+///
+/// The decoder allocates and zeroes a buffer of the declared size for each frame. Some libraries
+/// declare 4 MiB, however small the batch is.
+fn header_for_actual_blocks(blob: &[u8]) -> Option<Vec<u8>> {
+    let &[flags, block_descriptor] = blob.get(MAGIC.len()..)?.first_chunk()?;
+    let declared_code = block_descriptor & SIZE_CODE_MASK;
+    if declared_code <= SIZE_CODES[0] {
+        return None;
+    }
+
+    let header = blob.get(..descriptor_end(flags) + HEADER_CHECKSUM_BYTES)?;
+    let has_valid_checksum = repair_descriptor(header) == header;
+    if !has_valid_checksum {
+        return None;
+    }
+
+    let largest_bytes = largest_block_bytes(blob).ok()?;
+    let fits = |code: &u8| *code < declared_code && largest_bytes <= plain_block_bytes_max(*code);
+    let code = SIZE_CODES.into_iter().find(fits)?;
+
+    let mut header = header.to_vec();
+    *header.get_mut(BLOCK_DESCRIPTOR_AT)? = (block_descriptor & !SIZE_CODE_MASK) | code;
+    Some(repair_descriptor(&header))
 }
 
 pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
@@ -240,6 +286,39 @@ mod tests {
     fn the_frame_opens_as_kafka_writes_it() {
         let packed = encode(&mut b"abc".as_slice()).unwrap();
         assert_eq!(packed[..7], [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82]);
+    }
+
+    #[test]
+    fn the_buffer_of_the_decoder_fits_the_actual_blocks() {
+        let decode = |packed: &[u8]| {
+            let mut plain = Vec::new();
+            decoder(packed).read_to_end(&mut plain).map(|_| plain)
+        };
+
+        for (plain_bytes, expected_code) in [
+            (1, Some(0x40)),
+            (64 << 10, Some(0x40)),
+            ((64 << 10) + 1, Some(0x50)),
+            (1 << 20, Some(0x60)),
+            ((1 << 20) + 1, None),
+        ] {
+            let plain = vec![7; plain_bytes];
+            let frame = FrameInfo::new()
+                .block_size(BlockSize::Max4MB)
+                .content_checksum(true)
+                .content_size(Some(plain_bytes as u64));
+            let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+            io::Write::write_all(&mut encoder, &plain).unwrap();
+            let mut packed = encoder.finish().unwrap();
+
+            let code = header_for_actual_blocks(&packed).map(|header| header[BLOCK_DESCRIPTOR_AT]);
+            assert_eq!(code, expected_code);
+            assert!(decode(&packed).unwrap() == plain);
+
+            let checksum_at = descriptor_end(packed[MAGIC.len()]);
+            packed[checksum_at] ^= 1;
+            assert!(decode(&packed).is_err());
+        }
     }
 
     #[test]
