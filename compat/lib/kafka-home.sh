@@ -36,7 +36,7 @@ appender.c.layout.type=PatternLayout
 appender.c.layout.pattern=[%d] %p %m (%c)%n
 L
 
-# jvm.py explains the options.
+# java_command in jvm.py explains the options of the JVM.
 cat >"$new/bin/kafka-run-class.sh" <<L
 #!/bin/bash
 exec java \${KAFKA_HEAP_OPTS:--Xmx256m} -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:SharedArchiveFile="$home/classes.jsa" \\

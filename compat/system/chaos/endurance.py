@@ -93,7 +93,7 @@ class RealClients:
             "security.protocol": "SSL",
             "ssl.truststore.type": "PEM",
             "ssl.truststore.location": self.trust_store,
-            # After a failover, a coordinator compares its clock with that of its predecessor.
+            # Exceeds the clock skew between nodes, which counts towards it after a failover.
             "transaction.timeout.ms": 600_000,
         }
         self.load = Load(

@@ -389,7 +389,7 @@ def slow_disk(injection):
 def _segments_by_partition(node):
     """Returns one list for each partition, with its `.log` files from the oldest to the active.
 
-    It omits the topic with a short retention, whose other replicas may have deleted a segment.
+    It omits MEASURED_TOPIC: retention may already have deleted the other copies of a segment.
     """
     return [
         sorted(directory.glob("*.log"))

@@ -102,17 +102,13 @@ impl SeedQueue<'_> {
     /// Takes the next seed, unless a limit or a signal has stopped the campaign.
     fn claim(&self) -> Option<u64> {
         let index = self.claims.fetch_add(1, Relaxed);
-        let is_below = |limit: Option<u64>, used: u64| limit.is_none_or(|limit| used < limit);
+        let elapsed_minutes = self.started_at.elapsed().as_secs() / 60;
+        let cpu_minutes = cpu_time_of_seeds().as_secs() / 60;
 
-        let continues = is_below(self.campaign.seeds, index)
-            && is_below(
-                self.campaign.minutes,
-                self.started_at.elapsed().as_secs() / 60,
-            )
-            && is_below(
-                self.campaign.cpu_minutes,
-                cpu_time_of_seeds().as_secs() / 60,
-            )
+        let is_below = |used: u64, limit: Option<u64>| limit.is_none_or(|limit| used < limit);
+        let continues = is_below(index, self.campaign.seeds)
+            && is_below(elapsed_minutes, self.campaign.minutes)
+            && is_below(cpu_minutes, self.campaign.cpu_minutes)
             && !self.is_stopped.load(Relaxed);
         continues.then_some(self.first_seed.wrapping_add(index))
     }

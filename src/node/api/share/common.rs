@@ -55,8 +55,8 @@ pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) {
     report_or_log(node, group_id, step).await;
 }
 
-/// Sets the start offsets of an administrator, and reports the outcome to the group coordinator.
-/// Each partition succeeds or fails alone.
+/// Applies the start offsets of AlterShareGroupOffsets, and reports the outcome to the group
+/// coordinator. The partitions succeed or fail independently.
 pub async fn alter_states(node: &Node, group_id: &str, states: NewStates) -> PartitionErrors {
     let (initialized, errors) = submit_operations(node, group_id, initializations(states)).await;
 
