@@ -16,8 +16,7 @@ ARG BINARY
 WORKDIR /src
 COPY . .
 RUN if [ -z "$BINARY" ]; then CARGO_PROFILE_RELEASE_LTO=fat cargo build --release --locked --package ottla; fi
-# The binary is linked dynamically: musl's allocator makes busy threads wait for each other, and a static glibc resolves
-# host names differently from its host.
+# The binary is linked dynamically, because a static glibc resolves host names differently from its host.
 RUN install -D "${BINARY:-target/release/ottla}" /image/ottla \
     && /image/ottla version \
     && ldd /image/ottla | grep -o '/[^ ]*' | xargs cp --dereference --parents --target-directory=/image \

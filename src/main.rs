@@ -3,6 +3,28 @@
 
 use std::process::ExitCode;
 
+/// jemalloc reuses freed memory, and returns it to the kernel after ten seconds without use
+/// (decision 55).
+#[cfg(target_os = "linux")]
+mod allocator {
+    use std::ffi::CStr;
+
+    #[global_allocator]
+    static JEMALLOC: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+    /// - The background thread returns the memory of idle threads too.
+    /// - All threads share one arena for allocations from 512 KiB on. Otherwise, each arena would
+    ///   keep its own share of a burst of large requests.
+    /// - With transparent huge pages, a few bytes in use would keep 2 MiB resident.
+    const OPTIONS: &CStr = c"background_thread:true,max_background_threads:1,\
+        oversize_threshold:524288,thp:never";
+
+    // SAFETY: jemalloc declares this symbol as a weak pointer to a C string.
+    #[allow(unsafe_code)]
+    #[unsafe(export_name = "_rjem_malloc_conf")]
+    static MALLOC_CONF: &u8 = &OPTIONS.to_bytes_with_nul()[0];
+}
+
 fn main() -> ExitCode {
     ottla_program::main()
 }

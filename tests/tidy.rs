@@ -291,15 +291,15 @@ fn unsafe_blocks_have_a_safety_comment() {
     );
 }
 
-/// Files with unsafe code: system calls and memory maps that no dependency offers as a safe
-/// function.
+/// Files with unsafe code: system calls, memory maps and symbols for which no dependency has a safe
+/// interface.
 const UNSAFE_FILES: &[&str] = &[
-    "src/apps/broker/machine.rs",
     "src/apps/program/write_errors.rs",
     "src/core/base/platform/linux.rs",
     "src/core/base/platform/mod.rs",
     "src/core/storage/index_file.rs",
     "src/core/storage/reads.rs",
+    "src/main.rs",
     "src/node/net/page_residency.rs",
 ];
 

@@ -23,7 +23,7 @@ BUILDER, IMAGE = "ottla-compat-builder", "ottla-compat:source"
 # downloaded.
 BUILDER_FILE = f"""
 FROM {docker.BASE}
-RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev
+RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev make
 COPY toolchain /usr/local
 ENV CARGO_HOME=/cargo CARGO_NET_OFFLINE=true
 COPY registry $CARGO_HOME/registry

@@ -160,6 +160,8 @@ class ChaosNode(Node):
             f"FAKETIME_TIMESTAMP_FILE={self.work_dir / 'clock'}",
             "FAKETIME_CACHE_DURATION=1",
             "FAKETIME_DONT_FAKE_MONOTONIC=1",
+            # Otherwise, libfaketime ends timed waits at once, and jemalloc's thread spins.
+            "FAKETIME_FORCE_MONOTONIC_FIX=0",
             "NO_FAKE_STAT=1",
         ]
         return [

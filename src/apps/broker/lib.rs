@@ -50,7 +50,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-pub use self::machine::configure_allocator;
 use ottla_api::Node;
 use ottla_api::activity::sample_regularly;
 use ottla_api::data::alter_replica_log_dirs::resume_moves;

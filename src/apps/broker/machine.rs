@@ -12,36 +12,6 @@ pub(super) fn memory_bytes() -> Option<usize> {
     memory_bytes_under(Path::new("/"))
 }
 
-/// Limits the free memory that glibc keeps for reuse. Must be called before other threads start.
-#[allow(unsafe_code)]
-pub fn configure_allocator() {
-    #[cfg(target_env = "gnu")]
-    for (parameter, value) in allocator_settings() {
-        // SAFETY: the call takes no pointers, and the caller has not started other threads.
-        unsafe { nix::libc::mallopt(parameter, value) };
-    }
-}
-
-/// Returns the parameters of `mallopt` with their values.
-#[cfg(target_env = "gnu")]
-fn allocator_settings() -> Vec<(i32, i32)> {
-    use nix::libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, M_TRIM_THRESHOLD};
-
-    // Each arena keeps about twice the largest buffer that it has served. By default, there are up
-    // to eight for each core of the host, and the blocking threads fill them over hours. The worker
-    // threads, the main thread and the two threads of the logger still get one each.
-    let arenas = i32::try_from(ottla_base::per_core::cores() + 4).unwrap_or(i32::MAX);
-    let mut settings = vec![(M_ARENA_MAX, arenas)];
-
-    // A burst of large requests would otherwise occupy three times `queued.max.request.bytes`.
-    // Allocations from 512 KiB on get their own mapping, which `free` returns to the kernel. The
-    // heap shrinks once 1 MiB at its top is unused.
-    if memory_bytes().is_some_and(|bytes| bytes <= 1 << 30) {
-        settings.extend([(M_MMAP_THRESHOLD, 512 << 10), (M_TRIM_THRESHOLD, 1 << 20)]);
-    }
-    settings
-}
-
 /// The soft limit on open files.
 pub(super) fn open_files_max() -> usize {
     let soft = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);

@@ -181,7 +181,6 @@ pub fn run(arguments: &Serve) -> ExitCode {
 
 /// Prepares the process for a node, calls `start`, and reports its error.
 pub(super) fn run_with(log_format: LogFormat, start: impl FnOnce() -> Result<()>) -> ExitCode {
-    ottla_broker::configure_allocator();
     logging::init(log_format);
     open_file_limit::raise_open_files();
 
