@@ -50,6 +50,18 @@ def once(name, inputs, build):
         stamp.write_text(digest)
 
 
+def old_java_command(heap, *rest):
+    """Like `java_command`, with Java 17. On current JVMs, SASL fails in Kafka before 3.9.1."""
+    prefix = TARGET / "java-17"
+
+    def install():
+        need("micromamba")
+        run(["micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "openjdk=17"])
+
+    once(prefix.name, [], install)
+    return [str(prefix / "bin" / "java"), heap, *LOW_CPU_OPTIONS, *rest]
+
+
 def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):
     """Returns the class path of the Java program in `source_dir`: its classes and the jars, by
     default Apache Kafka's. `shared` contains additional source files.

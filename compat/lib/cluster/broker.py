@@ -311,7 +311,9 @@ class Broker:
 
     def _command(self):
         if self.kind == "kafka":
-            return java_command(
+            is_old = any(Path(self.jars).glob("kafka-clients-[23].*.jar"))
+            command = build.old_java_command if is_old else java_command
+            return command(
                 self.heap,
                 *self.env.get("KAFKA_OPTS", "").split(),
                 "-cp",
