@@ -117,6 +117,8 @@ def test_finalization(ctx):
                 in ctx.sh(os.environ["OTTLA_BIN"], command, controller.config, rc=1).all
             )
     controller.launch()
+    # An admin client repeats its request after 30 s, and would find its own topic.
+    eventually(lambda: "Kafka Server started" in controller.log_text(), "the controller runs", 60)
     migration.verify()
     migration.zookeeper.stop()
     controller.stop()
