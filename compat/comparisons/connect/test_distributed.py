@@ -230,6 +230,7 @@ def test_operations(ctx, connect):
     # The sink continues at its committed offsets, but writes to a new file.
     flow.out = ctx.work_dir / "out-2"
     connect.sink(sink, flow.out, flow.names)
+    eventually(flow.out.exists, "the new task has opened its file")
     flow.write(1000)
     eventually(lambda: len(flow.arrived(topic)) >= 1000, "lines in the sink's new file")
     assert flow.arrived(topic) == list(range(4000, 5000)), "lines in the sink's new file"
