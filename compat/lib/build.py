@@ -11,7 +11,7 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 
-from compat.lib.jvm import LOW_CPU_OPTIONS, clip
+from compat.lib.jvm import LOW_CPU_OPTIONS, SYSTEM_PROPERTIES, clip
 from compat.lib.paths import KAFKA_HOME, TARGET
 
 # Compiled third-party crates of the Rust clients, shared by all clones of the repository.
@@ -59,7 +59,7 @@ def old_java_command(heap, *rest):
         run(["micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "openjdk=17"])
 
     once(prefix.name, [], install)
-    return [str(prefix / "bin" / "java"), heap, *LOW_CPU_OPTIONS, *rest]
+    return [str(prefix / "bin" / "java"), heap, *LOW_CPU_OPTIONS, *SYSTEM_PROPERTIES, *rest]
 
 
 def java_classes(name, source_dir, jars=KAFKA_HOME / "libs", shared=()):

@@ -35,6 +35,13 @@ LOW_CPU_OPTIONS = (
     "-XX:+UnlockDiagnosticVMOptions",
     "-XX:-BytecodeVerificationRemote",
 )
+SYSTEM_PROPERTIES = (
+    # Kafka's tools print times and numbers in the locale and time zone of the JVM.
+    "-Duser.language=en",
+    "-Duser.country=US",
+    "-Duser.timezone=UTC",
+    f"-Dlog4j2.configurationFile={KAFKA_HOME}/config/log4j2.properties",
+)
 
 
 @dataclass
@@ -111,7 +118,6 @@ def own_command(name, args):
 
 
 def java_command(heap, *rest):
-    log4j = KAFKA_HOME / "config" / "log4j2.properties"
     # A class data sharing archive shortens the start. It applies if the class path starts with
     # Kafka's jars. Otherwise, or without the file, the JVM ignores it, and the log options keep its
     # warnings out of the tool's output.
@@ -128,11 +134,7 @@ def java_command(heap, *rest):
         # The JVM would print a warning when a codec loads its library. With --enable-native-access,
         # it prints an error about the archive instead.
         "--illegal-native-access=allow",
-        # Kafka's tools print times and numbers in the locale and time zone of the JVM.
-        "-Duser.language=en",
-        "-Duser.country=US",
-        "-Duser.timezone=UTC",
-        f"-Dlog4j2.configurationFile={log4j}",
+        *SYSTEM_PROPERTIES,
         *rest,
     ]
 
