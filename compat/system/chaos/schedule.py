@@ -120,6 +120,11 @@ class Schedule:
             busy += [self.cluster[node_id] for node_id in self.plan.observed]
 
         nodes = self.cluster.nodes.values()
+        # On a full disk, a write to a mapped index can make Apache Kafka answer a producer with
+        # UNKNOWN_SERVER_ERROR. The real clients of the endurance run must see no error.
+        if fault.name == "disk_full" and self.plan.observed:
+            busy += [node for node in nodes if node.kind == "kafka"]
+
         return [node for node in nodes if node not in busy and node.kind in fault.kinds]
 
     def _inject(self, chosen, end):
