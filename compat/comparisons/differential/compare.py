@@ -326,6 +326,10 @@ def has_two_assignors(difference):
     return "range" in assignors and "uniform" in assignors
 
 
+def acquires_nothing(difference):
+    return "'AcquiredRecords': [{" not in str(difference.response)
+
+
 def is_prefix_in_kafka(difference):
     return difference.kafka == difference.ottla[: len(difference.kafka)]
 
@@ -355,11 +359,6 @@ def is_compressed_size(difference):
     codec = r"compression\.type'[^{}]{0,40}'(gzip|snappy|lz4|zstd)'"
     is_close = abs(difference.kafka - difference.ottla) <= difference.kafka / 10
     return is_close and re.search(codec, f"{difference.config}{difference.steps}")
-
-
-def has_reversed_batch(difference):
-    ranges = re.findall(r"'FirstOffset': (-?\d+), 'LastOffset': (-?\d+)", str(difference.steps))
-    return any(int(first) > int(last) for first, last in ranges)
 
 
 def has_transaction_version_0(difference):
@@ -513,7 +512,7 @@ ACCEPTED = [
     Rule(
         quote="ShareFetch with a negative size",
         name=r"ShareFetch\.Responses(_|.*Records|.*\.Error).*",
-        condition=request_has("'MaxBytes': -1"),
+        condition=all_of(request_has("'MaxBytes': -1"), acquires_nothing),
     ),
     Rule(
         quote="A rejected upgrade leaves",
@@ -633,27 +632,9 @@ ACCEPTED = [
         condition=request_has("MaxBytes': -1"),
     ),
     Rule(
-        quote="the other resources of a config change with an unknown operation",
-        name=r"IncrementalAlterConfigs\..*_" + ONLY_KAFKA_FAILS,
-        condition=request_has("'ConfigOperation': 4"),
-    ),
-    Rule(
-        quote="a batch with a negative timestamp",
-        name=r"Produce\..*ErrorCode_" + ONLY_KAFKA_FAILS,
-        condition=request_has("'timestamp': -5"),
-    ),
-    Rule(
-        quote="Produce with offset deltas that are not consecutive",
-        name=r"Produce\..*ErrorCode_" + ONLY_KAFKA_FAILS,
-        condition=request_has("'defect': 'offsets'"),
-    ),
-    Rule(
-        quote="share requests with an unknown topic id or a repeated entry",
+        quote="share requests with an unknown topic id",
         name=r"Share(Fetch|Acknowledge)\.ErrorCode_" + ONLY_KAFKA_FAILS,
-        condition=any_of(
-            request_has_repeats,
-            all_of(config_has("super.users"), request_has(r"'TopicId': '(?!<id \$[ab]>)")),
-        ),
+        condition=all_of(config_has("super.users"), request_has(r"'TopicId': '(?!<id \$[ab]>)")),
     ),
     Rule(
         quote="a streams member with an endpoint whose topics are missing",
@@ -662,16 +643,6 @@ ACCEPTED = [
             steps_have(r"'UserEndpoint': \{"),
             response_has("'StatusCode': [123]"),
         ),
-    ),
-    Rule(
-        quote="or with a repeated entry",
-        name=r"StreamsGroupHeartbeat\.ErrorCode_" + ONLY_KAFKA_FAILS,
-        condition=request_has_repeats,
-    ),
-    Rule(
-        quote="the other partitions of AlterShareGroupOffsets",
-        name=r"AlterShareGroupOffsets\.ErrorCode_" + ONLY_KAFKA_FAILS,
-        condition=request_has("'PartitionIndex': -1"),
     ),
     Rule(
         quote="joins again with another instance id",
@@ -685,11 +656,6 @@ ACCEPTED = [
         quote="If the request only reads",
         name=r"Metadata\.(Brokers_empty|ClusterId_null|ControllerId_value)_value",
         condition=request_has(r"'0x0{32}', 'Name': None"),
-    ),
-    Rule(
-        quote="share state with a batch that ends before its start",
-        name=r"WriteShareGroupState\..*_" + ONLY_KAFKA_FAILS,
-        condition=has_reversed_batch,
     ),
     Rule(
         quote="Ottla validates the topology first",
@@ -770,7 +736,7 @@ ACCEPTED = [
         condition=request_has(r"'Transactions': \[\]"),
     ),
     Rule(
-        quote="Produce with offset deltas that are not consecutive",
+        quote="an uncompressed batch whose offset deltas are not consecutive",
         name=r".*Records\.Crc_value_value",
         condition=earlier_steps_have("'defect': 'offsets'"),
     ),

@@ -173,6 +173,11 @@ impl ShareStateShard {
         match command.operation {
             StateOperation::Write(change) => {
                 let state = state.ok_or(ErrorCode::InvalidRequest)?;
+                let mut batches = change.batches.iter();
+                if batches.any(|batch| batch.last_offset < batch.first_offset) {
+                    return Err(ErrorCode::InvalidRequest);
+                }
+
                 let record = state.write_record(record_key, &change, context);
                 Ok(Decision::Write(record, Response::Done))
             }

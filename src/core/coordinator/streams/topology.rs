@@ -87,8 +87,29 @@ pub fn check(value: &StreamsGroupTopologyValue) -> Result<(), HeartbeatError> {
             return Err(HeartbeatError::topology(message));
         }
 
+        check_distinct(&subtopology.state_changelog_topics)?;
+        check_distinct(&subtopology.repartition_source_topics)?;
         check_copartition_groups(subtopology)?;
         check_partition_counts(subtopology)?;
+    }
+    Ok(())
+}
+
+/// Rejects a repeated topic or topic config, with which Kafka cannot configure the topology.
+fn check_distinct(topics: &[InternalTopic]) -> Result<(), HeartbeatError> {
+    let mut names = BTreeSet::new();
+    for topic in topics {
+        let name = &topic.name;
+        if !names.insert(name) {
+            let message = format!("Topic {name} appears twice.");
+            return Err(HeartbeatError::topology(message));
+        }
+
+        let keys: BTreeSet<_> = topic.topic_configs.iter().map(|pair| &pair.key).collect();
+        if keys.len() < topic.topic_configs.len() {
+            let message = format!("A config of topic {name} appears twice.");
+            return Err(HeartbeatError::topology(message));
+        }
     }
     Ok(())
 }

@@ -166,6 +166,7 @@ pub fn validate(
     };
     let needs_rebuild = source != target.codec || !summary.is_sequential;
     if needs_rebuild {
+        check_rebuild(source, target.codec, &summary)?;
         rebuild_within_budget(&mut valid, source, target, &summary, budget)?;
         // The batch may be larger with the new codec.
         check_size(valid.size_bytes(), rules)?;
@@ -278,8 +279,9 @@ struct RecordsSummary {
     /// Decompressed size.
     records_bytes: usize,
     max_timestamp: i64,
-    /// Whether the offset deltas are 0..n-1. Some old clients send others. Kafka corrects them only
-    /// for compressed batches, this implementation always.
+    min_timestamp: i64,
+    /// Whether the offset deltas are 0..n-1. Some old clients send others. Kafka stores an
+    /// uncompressed batch with them, whereas this implementation corrects them.
     is_sequential: bool,
 }
 
@@ -357,6 +359,7 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> RecordChecker<'a, R, IS_LIMITED> {
             summary: RecordsSummary {
                 records_bytes: 0,
                 max_timestamp: NO_TIMESTAMP,
+                min_timestamp: i64::MAX,
                 is_sequential: true,
             },
             rejected: RejectedRecords::default(),
@@ -421,6 +424,7 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> RecordChecker<'a, R, IS_LIMITED> {
 
         self.summary.is_sequential &= record.offset_delta == index;
         self.summary.max_timestamp = self.summary.max_timestamp.max(timestamp);
+        self.summary.min_timestamp = self.summary.min_timestamp.min(timestamp);
     }
 }
 
@@ -525,6 +529,27 @@ impl RejectedRecords {
             ),
         })
     }
+}
+
+/// Rejects the batches that Apache Kafka fails to rebuild.
+fn check_rebuild(
+    source: Codec,
+    target: Codec,
+    summary: &RecordsSummary,
+) -> Result<(), ValidationError> {
+    if source != target && summary.min_timestamp < NO_TIMESTAMP {
+        return Err(ValidationError::InvalidTimestamp {
+            errors: Vec::new(),
+            message: "a batch with a negative timestamp must have the codec of its topic".into(),
+        });
+    }
+
+    if source == target && source != Codec::None && !summary.is_sequential {
+        return Err(invalid(
+            "the offset deltas of a compressed batch must be consecutive".into(),
+        ));
+    }
+    Ok(())
 }
 
 /// Rebuilds a small batch directly, and a larger one as long work.
@@ -998,7 +1023,14 @@ mod tests {
                 .collect();
             let sent = super::super::rewrite(&gap, &kept, None).unwrap();
 
-            let valid = validate(sent, &rules(), NOW_MS).unwrap();
+            let is_accepted_in_place = validate(sent.clone(), &rules(), NOW_MS).is_ok();
+            assert_eq!(is_accepted_in_place, codec == Codec::None);
+
+            let uncompressed = ValidationRules {
+                compression: CompressionType::Fixed(Compression::of(Codec::None)),
+                ..rules()
+            };
+            let valid = validate(sent, &uncompressed, NOW_MS).unwrap();
             let stored = whole(&valid);
             assert!(crc_is_valid(&stored));
             assert_eq!(

@@ -2,8 +2,8 @@
 //! individual keys (KIP-339).
 //!
 //! The broker validates broker configurations and applies log levels. The controller validates and
-//! writes everything else. Each resource succeeds or fails independently; `validate_only` changes
-//! nothing.
+//! writes everything else. Each resource succeeds or fails independently, unless an operation is
+//! unknown. `validate_only` changes nothing.
 
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,

@@ -67,10 +67,15 @@ pub(super) fn alter<R: Send + 'static>(
 ) -> MaybeReady<R> {
     let validate_only = alteration.validate_only;
     let replaces_all = alteration.replaces_all;
+    let has_unknown_op = alteration.resources.iter().any(has_unknown_controller_op);
 
     let mut split = split_request(ctx, alteration);
     if split.for_controller.is_empty() {
         let outcomes = merge(split, Ok(Vec::new()));
+        return MaybeReady::Now(response(outcomes));
+    }
+    if has_unknown_op {
+        let outcomes = merge(split, Err(ErrorCode::InvalidRequest));
         return MaybeReady::Now(response(outcomes));
     }
 
@@ -89,6 +94,14 @@ pub(super) fn alter<R: Send + 'static>(
 
         response(merge(split, results))
     })
+}
+
+/// Returns whether the resource would bring an unknown operation to a controller of Apache Kafka,
+/// which then fails all resources. Its brokers validate only their own resources.
+fn has_unknown_controller_op(resource: &RequestedResource) -> bool {
+    let is_for_broker = [ConfigKind::Broker as i8, BROKER_LOGGER].contains(&resource.kind);
+    let is_unknown = |key: &RequestedKey| Op::from_code(key.op).is_none();
+    !is_for_broker && resource.keys.iter().any(is_unknown)
 }
 
 /// Converts a result to the error code and message of both responses.

@@ -6,6 +6,7 @@
 //! waits briefly for the creation so that it can report errors. Later results appear in the next
 //! heartbeat.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_base::ErrorCode;
@@ -108,6 +109,13 @@ fn admit(ctx: &Ctx, request: &StreamsGroupHeartbeatRequest) -> Result<(), Reject
     let present = task_lists.iter().filter(|tasks| tasks.is_some()).count();
     if present != 0 && present != task_lists.len() {
         let message = "If one task-type is non-null, all must be non-null.";
+        return Err((ErrorCode::InvalidRequest, Some(message.to_owned())));
+    }
+
+    let tags = request.client_tags.as_deref().unwrap_or_default();
+    let tag_keys: BTreeSet<_> = tags.iter().map(|tag| &tag.key).collect();
+    if tag_keys.len() < tags.len() {
+        let message = "A client tag appears twice.";
         return Err((ErrorCode::InvalidRequest, Some(message.to_owned())));
     }
 

@@ -183,7 +183,8 @@ impl ShareFetchState {
         }
     }
 
-    /// Opens a session that replaces the member's previous one, and returns its partitions.
+    /// Opens a session that replaces the member's previous one, and returns its partitions. As in
+    /// Kafka, a repeated partition is an error.
     fn open(
         self: &Arc<Self>,
         connection: &ConnectionInfo,
@@ -193,13 +194,14 @@ impl ShareFetchState {
         // The first response includes all partitions, so the second one need not repeat any.
         let mut partitions = BTreeMap::new();
         for partition in added {
-            partitions.insert(
-                partition,
-                SessionPartition {
-                    must_include: false,
-                },
-            );
+            let state = SessionPartition {
+                must_include: false,
+            };
+            if partitions.insert(partition, state).is_some() {
+                return Err(ErrorCode::InvalidRequest);
+            }
         }
+
         let to_fetch = partitions.keys().copied().collect();
         let id = self.sessions.lock().insert(member, partitions)?;
 
