@@ -15,9 +15,11 @@ mod allocator {
     /// - The background thread returns the memory of idle threads too.
     /// - All threads share one arena for allocations from 512 KiB on. Otherwise, each arena would
     ///   keep its own share of a burst of large requests.
+    /// - The threads of the blocking pool take turns as workers, so each would fill its own cache
+    ///   and arena over time. Hence only small objects are cached, and each core has one arena.
     /// - With transparent huge pages, a few bytes in use would keep 2 MiB resident.
     const OPTIONS: &CStr = c"background_thread:true,max_background_threads:1,\
-        oversize_threshold:524288,thp:never";
+        oversize_threshold:524288,tcache_max:1024,narenas_ratio:1,thp:never";
 
     // SAFETY: jemalloc declares this symbol as a weak pointer to a C string.
     #[allow(unsafe_code)]
