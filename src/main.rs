@@ -12,11 +12,13 @@ mod allocator {
     #[global_allocator]
     static JEMALLOC: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+    /// The options of jemalloc that differ from its defaults.
+    ///
     /// - The background thread returns the memory of idle threads too.
     /// - All threads share one arena for allocations from 512 KiB on. Otherwise, each arena would
     ///   keep its own share of a burst of large requests.
-    /// - The threads of the blocking pool take turns as workers, so each would fill its own cache
-    ///   and arena over time. Hence only small objects are cached, and each core has one arena.
+    /// - `block_in_place` moves the workers between the pool's threads, which would each fill a
+    ///   cache and an arena. So only small objects are cached, and each CPU has one arena.
     /// - With transparent huge pages, a few bytes in use would keep 2 MiB resident.
     const OPTIONS: &CStr = c"background_thread:true,max_background_threads:1,\
         oversize_threshold:524288,tcache_max:1024,narenas_ratio:1,thp:never";

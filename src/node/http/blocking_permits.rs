@@ -1,8 +1,8 @@
 //! Threads for work that takes a long time or blocks on disk I/O, so that it does not delay
 //! requests of Kafka clients.
 //!
-//! The threads are not those of tokio's pool. The allocator keeps freed memory for each thread, so
-//! large buffers must stay on a few of them.
+//! The threads are not those of tokio's pool. The allocator keeps freed memory in the arena of each
+//! thread for a while, so the buffers should stay on a few of them.
 
 use std::sync::{Arc, mpsc};
 use std::thread;

@@ -1,8 +1,7 @@
 //! Pool of read buffers. A connection has a buffer only while it has bytes to read.
 //!
-//! Returning each buffer to the allocator would make it merge and split its free memory every time,
-//! and large buffers would be mapped and faulted in again. The pool keeps a limited amount of free
-//! buffers.
+//! Returning each buffer to the allocator would make it merge and split its free memory every time.
+//! The pool keeps a limited amount of free buffers.
 
 use std::sync::Arc;
 

@@ -173,6 +173,8 @@ impl ShareStateShard {
         match command.operation {
             StateOperation::Write(change) => {
                 let state = state.ok_or(ErrorCode::InvalidRequest)?;
+
+                // Apache Kafka cannot combine such a batch with others.
                 let mut batches = change.batches.iter();
                 if batches.any(|batch| batch.last_offset < batch.first_offset) {
                     return Err(ErrorCode::InvalidRequest);

@@ -280,8 +280,8 @@ struct RecordsSummary {
     records_bytes: usize,
     max_timestamp: i64,
     min_timestamp: i64,
-    /// Whether the offset deltas are 0..n-1. Some old clients send others. Kafka stores an
-    /// uncompressed batch with them, whereas this implementation corrects them.
+    /// Whether the offset deltas are 0..n-1. Some old clients send others, which are corrected
+    /// unless [`check_rebuild`] rejects the batch. Kafka stores an uncompressed batch with them.
     is_sequential: bool,
 }
 
@@ -531,7 +531,9 @@ impl RejectedRecords {
     }
 }
 
-/// Rejects the batches that Apache Kafka fails to rebuild.
+/// Rejects the batches that Apache Kafka fails to rebuild. Its builder accepts no timestamp below
+/// -1. It intends to correct the offsets of a compressed batch, but fails if the codec stays the
+/// same, because it has then skipped the keys and values.
 fn check_rebuild(
     source: Codec,
     target: Codec,
@@ -540,7 +542,7 @@ fn check_rebuild(
     if source != target && summary.min_timestamp < NO_TIMESTAMP {
         return Err(ValidationError::InvalidTimestamp {
             errors: Vec::new(),
-            message: "a batch with a negative timestamp must have the codec of its topic".into(),
+            message: "a batch with a timestamp below -1 must have the codec of its topic".into(),
         });
     }
 

@@ -96,8 +96,8 @@ pub(super) fn alter<R: Send + 'static>(
     })
 }
 
-/// Returns whether the resource would bring an unknown operation to a controller of Apache Kafka,
-/// which then fails all resources. Its brokers validate only their own resources.
+/// Returns whether a resource other than a broker or its loggers has an unknown operation. In
+/// Apache Kafka, only the controller notices that, and it then fails all forwarded resources.
 fn has_unknown_controller_op(resource: &RequestedResource) -> bool {
     let is_for_broker = [ConfigKind::Broker as i8, BROKER_LOGGER].contains(&resource.kind);
     let is_unknown = |key: &RequestedKey| Op::from_code(key.op).is_none();

@@ -32,7 +32,7 @@ const NO_PRODUCER: i64 = -1;
 /// A log with fewer offsets is replayed in a single pass.
 const TWO_PASS_OFFSETS_MIN: i64 = 1000;
 /// Upper limit for the configured size of a read. Loads run on any of the blocking threads, and
-/// glibc keeps the freed buffer in the arena of each of them.
+/// the allocator keeps the freed buffer in the arena of each of them for a while.
 const READ_BYTES_MAX: usize = 128 << 10;
 
 #[derive(Debug, thiserror::Error)]
