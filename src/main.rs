@@ -27,8 +27,25 @@ mod allocator {
     #[allow(unsafe_code)]
     #[unsafe(export_name = "_rjem_malloc_conf")]
     static MALLOC_CONF: &u8 = &OPTIONS.to_bytes_with_nul()[0];
+
+    /// With at most this much memory, a burst of large requests could exhaust it: the freed buffers
+    /// take up to four times `queued.max.request.bytes`.
+    const LITTLE_MEMORY_BYTES: usize = 1 << 30;
+
+    /// Stops the background thread if memory is scarce. jemalloc then returns allocations from
+    /// 512 KiB on as soon as they are freed.
+    pub fn adapt_to_memory() {
+        let memory_bytes = ottla_broker::memory_bytes();
+        if memory_bytes.is_some_and(|bytes| bytes <= LITTLE_MEMORY_BYTES) {
+            // The call fails only if jemalloc was built without background threads.
+            let _ = tikv_jemalloc_ctl::background_thread::write(false);
+        }
+    }
 }
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    allocator::adapt_to_memory();
+
     ottla_program::main()
 }

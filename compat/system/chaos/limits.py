@@ -46,6 +46,18 @@ def memory(pid):
     return _rlimit(pid, resource.RLIMIT_DATA, 1)
 
 
+@contextmanager
+def memory_group(limit_bytes):
+    """Yields a new control group with a memory limit. Its processes must end within the block."""
+    group = _current_cgroup(os.getpid(), "memory") / f"ottla-chaos-{uuid.uuid4().hex[:8]}"
+    group.mkdir()
+    try:
+        (group / "memory.limit_in_bytes").write_text(str(limit_bytes))
+        yield group
+    finally:
+        group.rmdir()
+
+
 def file_descriptors(pid):
     """Makes every call fail that opens a file or a socket."""
     return _rlimit(pid, resource.RLIMIT_NOFILE, STANDARD_DESCRIPTORS)

@@ -90,6 +90,7 @@ pub use self::http_sites::{Console, ConsoleSources, OpenConsole};
 pub use self::listening::Listening;
 use self::listening::not_listening;
 use self::log_dir_set::LogDirSet;
+pub use self::machine::memory_bytes;
 use self::peer_settings::{PeerSettingsResult, to_controllers};
 pub use self::preflight::{Preflight, PreflightProblem, ProblemCause};
 pub use self::readiness::open_probes;

@@ -8,7 +8,7 @@ use nix::sys::resource::{Resource, getrlimit};
 
 /// Memory of the machine or, if that is less, of the control group (version 1 or 2) that the
 /// process runs in. `None` if neither can be read.
-pub(super) fn memory_bytes() -> Option<usize> {
+pub fn memory_bytes() -> Option<usize> {
     memory_bytes_under(Path::new("/"))
 }
 
