@@ -29,6 +29,12 @@ NEVER_MS = 3_600_000
 # No follower leaves an ISR because of its lag, and no broker is fenced, within the time limit of a
 # check.
 NO_TIMEOUTS = {"replica.lag.time.max.ms": NEVER_MS, "broker.session.timeout.ms": NEVER_MS}
+# A broker closes its connection to a controller that responds late, and cannot open another one
+# without file descriptors. The timeout of a heartbeat depends on its interval.
+PATIENT_BROKER = NO_TIMEOUTS | {
+    "broker.heartbeat.interval.ms": 30_000,
+    "controller.quorum.request.timeout.ms": 30_000,
+}
 MIN_ISR = {"min.insync.replicas": 2}
 # A controller reacts to a lack of file descriptors within this time. Checks that expect no reaction
 # wait this long.
@@ -155,7 +161,7 @@ def test_broker_without_descriptors(ctx, controller):
     """The broker leaves its ISRs, although no request reaches it."""
     cluster = MixedCluster(ctx, kind=controller, settings=NO_TIMEOUTS)
     sick, second, third, _ = (
-        cluster.broker("ottla", node_id, settings=NO_TIMEOUTS) for node_id in (1, 2, 3, 4)
+        cluster.broker("ottla", node_id, settings=PATIENT_BROKER) for node_id in (1, 2, 3, 4)
     )
     fill_metadata_log(cluster)
     create(second, "orders", (1, 2, 3), (3, 1, 4))
@@ -205,7 +211,7 @@ def test_follower_cannot_connect(ctx):
     """A restarted follower returns to the ISR, although the leader cannot accept its connection."""
     cluster = MixedCluster(ctx, kind="ottla", settings=NO_TIMEOUTS)
     sick, second, third = (
-        cluster.broker("ottla", node_id, settings=NO_TIMEOUTS) for node_id in (1, 2, 3)
+        cluster.broker("ottla", node_id, settings=PATIENT_BROKER) for node_id in (1, 2, 3)
     )
     fill_metadata_log(cluster)
     create(second, "orders", (1, 2, 3))
@@ -221,7 +227,7 @@ def test_follower_cannot_connect(ctx):
 def test_all_brokers_without_descriptors(ctx):
     """Each partition keeps a leader with all records, and gets its ISR back."""
     cluster = MixedCluster(ctx, kind="ottla", settings=NO_TIMEOUTS)
-    brokers = [cluster.broker("ottla", node_id, settings=NO_TIMEOUTS) for node_id in (1, 2, 3)]
+    brokers = [cluster.broker("ottla", node_id, settings=PATIENT_BROKER) for node_id in (1, 2, 3)]
     fill_metadata_log(cluster)
     create(brokers[0], "orders", (1, 2, 3), (2, 3, 1), (3, 1, 2))
     for index, broker in enumerate(brokers):
