@@ -700,6 +700,14 @@ ACCEPTED = [
         condition=request_has(r"'AcknowledgeTypes': \[(1, )?2"),
     ),
     Rule(
+        quote="whether one ShareFetch is empty after deleted records were released",
+        name=r"ShareFetch\.Responses(\..*Records)?_empty_value",
+        condition=all_of(
+            earlier_steps_have("DeleteRecords"),
+            earlier_steps_have(r"'AcknowledgeTypes': \[(1, )?2"),
+        ),
+    ),
+    Rule(
         quote="If `__share_group_state` cannot be created",
         name=r"(\w*Share\w+|DeleteGroups)_timeout_value",
         condition=lacks_share_state_topic,
