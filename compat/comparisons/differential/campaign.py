@@ -371,12 +371,23 @@ def run_seeds(campaign, options):
         try:
             campaign.test(seed, options.requests, options.plain)
         except (AssertionError, OSError) as error:
+            # The signal has also stopped the brokers, so the cleanup of the sequence has failed.
+            if is_interrupted(error):
+                raise
+
             campaign.save_failure(f"failure_{seed}", error)
             # The next seed starts new processes.
             campaign.close()
 
         progress = ", ".join(f"{count} {name}" for name, count in campaign.progress.items())
         print(f"seed {seed}: {progress}")
+
+
+def is_interrupted(error):
+    """Returns whether the exception occurred while Ctrl-C or SIGTERM was being handled."""
+    return bool(error) and (
+        isinstance(error, KeyboardInterrupt) or is_interrupted(error.__context__)
+    )
 
 
 def print_counts(title, counts):

@@ -28,6 +28,8 @@ REQUIRED = {
     "log.initial.task.delay.ms": 86400000,
     "log.cleaner.enable": "false",
     "leader.imbalance.check.interval.seconds": 86400,
+    # A busy machine must not fence a broker, which would change the leader epochs.
+    "broker.session.timeout.ms": 600000,
     # Metadata and replication must not wait for timers.
     "controller.quorum.append.linger.ms": 0,
     "replica.fetch.backoff.ms": 10,
