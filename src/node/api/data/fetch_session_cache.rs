@@ -23,6 +23,7 @@ use std::convert::Infallible;
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::FutureExt;
 use ottla_base::ErrorCode;
 use ottla_base::per_core::CachePadded;
 use ottla_wire::messages::FetchRequest;
@@ -183,10 +184,14 @@ impl FetchSessionCache {
     }
 
     /// Stores a session after its fetch, unless it was removed meanwhile.
-    pub(super) fn put_back(&self, session: Box<FetchSession>) {
+    pub(super) fn put_back(&self, mut session: Box<FetchSession>) {
         if let Some(shard) = self.shard(session.id)
             && let Some(entry) = shard.lock().sessions.get_mut(&session.id)
         {
+            // Replace the waker of the fetch. It would keep the task of the connection in memory,
+            // and many sessions outlive their connections.
+            let _ = (&mut session.removal).now_or_never();
+
             entry.partition_count = session.len();
             entry.session = Some(session);
         }

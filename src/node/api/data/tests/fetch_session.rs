@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -577,6 +579,28 @@ fn a_waiting_fetch_keeps_nothing_of_its_request() {
 
     fetch.plan.release_request();
     assert!(frame.is_unique());
+}
+
+#[test]
+fn a_stored_session_does_not_keep_the_task_of_its_connection() {
+    struct Task;
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {}
+    }
+
+    let node = node();
+    let mut consumer = Client::with_session(&node, CONSUMER);
+    let mut fetch = consumer.begin(&node, consumer.request(&[])).unwrap();
+
+    let task = Arc::new(Task);
+    let waker = Waker::from(task.clone());
+    let mut context = Context::from_waker(&waker);
+    let removal = fetch.session.removed().boxed().poll_unpin(&mut context);
+    assert!(removal.is_pending());
+    drop(waker);
+
+    consumer.respond(fetch);
+    assert_eq!(Arc::strong_count(&task), 1);
 }
 
 #[test]
