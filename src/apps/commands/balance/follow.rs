@@ -136,6 +136,7 @@ pub async fn follow(
         bar: ProgressBar::default(),
         is_first_step: true,
         is_driving: false,
+        has_announced_driving: false,
         problem_since: None,
         last_success: Instant::now(),
     };
@@ -168,6 +169,9 @@ struct Follower {
     is_first_step: bool,
     /// Whether this command executed the moves in the latest step.
     is_driving: bool,
+    /// Whether the latest note has said that this command executes the moves. While a new broker is
+    /// not identified yet, the command neither executes them nor knows another driver.
+    has_announced_driving: bool,
     /// Time since which every step has shown a [`Problem`].
     problem_since: Option<Instant>,
     /// Time of the latest step without an error.
@@ -218,8 +222,7 @@ impl Follower {
 
     /// Shows and records a successful step. Fails if the request has made no progress for too long.
     fn record_step(&mut self, progress: &Progress, stage: Stage) -> Result<(), CommandError> {
-        let was_driving = self.is_driving;
-        self.show(progress, was_driving);
+        self.show(progress);
 
         self.is_first_step = false;
         self.is_driving = progress.is_driving;
@@ -230,18 +233,19 @@ impl Follower {
     }
 
     /// Updates the progress bar, and reports when the moves pass between this command and a broker.
-    /// `was_driving` says whether this command executed the moves in the previous step.
-    fn show(&mut self, progress: &Progress, was_driving: bool) {
+    fn show(&mut self, progress: &Progress) {
         let mut notes = progress.obstacles();
 
         match (self.role, progress.driver) {
-            (Role::Command, None) if progress.is_driving && !was_driving => {
+            (Role::Command, None) if progress.is_driving && !self.has_announced_driving => {
+                self.has_announced_driving = true;
                 let why = progress.observation.why_no_driver();
                 self.bar.print(&format!(
                     "Note: {why}, so this command executes the moves. Keep it running."
                 ));
             }
-            (Role::Command, Some(id)) if was_driving => {
+            (Role::Command, Some(id)) if self.has_announced_driving => {
+                self.has_announced_driving = false;
                 let message = format!("Broker {id} has taken over the moves.");
                 self.bar.print(&message);
             }
