@@ -65,6 +65,8 @@ class Site:
         settings = {
             "share.coordinator.state.topic.replication.factor": 2,
             "share.coordinator.state.topic.min.isr": 1,
+            # As in Apache Kafka, this check deletes a group without members and offsets.
+            "offsets.retention.check.interval.ms": 3_600_000,
         }
         self.cluster = ProductionCluster(ctx, 3, controllers=0, settings=settings)
         self.metrics_ports = free_ports(3)
