@@ -188,6 +188,9 @@ class ChaosCluster(Cluster):
         if plan.observed:
             # Nothing deletes the records of the checker, so many segments would look like a leak.
             self.settings["log.roll.ms"] = "600000"
+            # As in Apache Kafka, the fetch session of a closed connection stays until the cache is
+            # full. With the default of 1,000 slots, that would take many hours.
+            self.settings["max.incremental.fetch.session.cache.slots"] = "64"
         if plan.is_durable:
             self.settings["log.flush.interval.messages"] = "1"
         if plan.is_tiered:
