@@ -161,7 +161,7 @@ def campaign_steps():
 
     # A leak only shows in one long run.
     soak = "compat/system/chaos/soak --seed $SEED --clusters endurance --minutes 120"
-    figures = r"^(?:\| total \|[^a-z]*|(?:p99|memory|descriptors) .*|\w+ was not injected)"
+    figures = r"^(?:\| total \|[^a-z]*|(?:p99|memory|descriptors|finding:) .*|\w+ was not injected)"
     yield Step("endurance", f"{soak} --client-kbit 100", figures, 12, minutes_max=160)
 
     disks = [

@@ -202,7 +202,7 @@ class Table:
         for fault, reason in report.unavailable.items():
             self.notes.add(f"{fault} was not injected: it {reason}")
         for finding in report.findings:
-            self.notes.add(f"{run.sandbox.directory}: {finding.splitlines()[0]}")
+            self.notes.add(f"finding: {finding.splitlines()[0]}\nlogs: {run.sandbox.directory}")
 
     def print_totals(self):
         print_row(
