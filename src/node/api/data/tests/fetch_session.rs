@@ -584,6 +584,7 @@ fn a_waiting_fetch_keeps_nothing_of_its_request() {
 #[test]
 fn a_stored_session_does_not_keep_the_task_of_its_connection() {
     struct Task;
+    #[expect(clippy::manual_noop_waker, reason = "the test counts its references")]
     impl Wake for Task {
         fn wake(self: Arc<Self>) {}
     }
