@@ -115,6 +115,12 @@ impl GroupShard {
         let group = self.share.groups.get(id).unwrap_or(&new_group);
         check_empty(group)?;
 
+        // As in Kafka, a negative partition fails the whole request, unlike an unknown one.
+        let mut partitions = altered.iter().flat_map(|topic| &topic.partitions);
+        if partitions.any(|(index, _)| *index < 0) {
+            return Err(ErrorCode::InvalidRequest);
+        }
+
         // One existing topic is enough to create the group, even if all its partitions are
         // rejected.
         let creates_group = group.details.states.is_none()

@@ -38,10 +38,6 @@ pub fn handle(
 
     let image = ctx.image();
     let (mut responses, to_alter) = split_request(ctx, &image, &request.topics);
-    if to_alter.iter().any(has_negative_partition) {
-        let reason = message("A partition index must not be negative.");
-        return MaybeReady::Now(failed(ErrorCode::InvalidRequest).with_error_message(reason));
-    }
 
     let group_id = owned(&request.group_id);
     let command = AlterShareStates(group_id.clone(), to_alter);
@@ -93,10 +89,6 @@ fn split_request(
     }
 
     (refused, accepted)
-}
-
-fn has_negative_partition(topic: &AlterTopic) -> bool {
-    topic.partitions.iter().any(|(index, _)| *index < 0)
 }
 
 /// Returns the result of each partition of a topic. Errors of the share coordinators replace the
