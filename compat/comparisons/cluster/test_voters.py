@@ -52,7 +52,10 @@ def change(ctx, what, node, broker, *options, rc=0):
         results.append(
             ctx.tool("kafka-metadata-quorum", *command, *options, broker=broker, rc=None)
         )
-        return "TimeoutException" not in results[-1].err and "timed out" not in results[-1].err
+        # A restarted node of Apache Kafka can forward the request to itself, if it was the leader
+        # before. Its error has an empty message, unlike that of Ottla.
+        retriable = ("TimeoutException", "timed out", "NotLeaderOrFollowerException: \n")
+        return not any(text in results[-1].err for text in retriable)
 
     eventually(is_answered, f"the leader responds to: {what} {node.id}", timeout_s=60)
     expect_eq(results[-1].rc, rc, f"{what} {node.id}: {results[-1]}")
