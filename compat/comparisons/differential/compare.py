@@ -219,6 +219,11 @@ def is_placement(difference):
         apis = ("LeaveGroup", "ConsumerGroupHeartbeat")
         return any(step["api"] in apis for step in difference.steps)
 
+    # The generated id of a classic member decides whether the assignment of another one changes.
+    if difference.path == "ConsumerGroupHeartbeat.Assignment":
+        joins = [step["request"] for step in difference.steps if step["api"] == "JoinGroup"]
+        return any(not join["MemberId"] for join in joins)
+
     assignment = r"Assignment\.(Topic|Assigned)Partitions|(Active|Standby)(Tasks|Partitions)"
     return has_several_members(difference.steps) and bool(re.search(assignment, difference.path))
 
@@ -328,6 +333,18 @@ def has_two_assignors(difference):
 
 def acquires_nothing(difference):
     return "'AcquiredRecords': [{" not in str(difference.response)
+
+
+def follows_alteration_without_partitions(difference):
+    """Returns whether AlterShareGroupOffsets has named a topic, but neither of the partitions 0 and
+    1, which the topics of a sequence have.
+    """
+    steps = [step for step in difference.steps if step["api"] == "AlterShareGroupOffsets"]
+    topics = [topic for step in steps for topic in step["request"]["Topics"]]
+    return any(
+        all(partition["PartitionIndex"] not in (0, 1) for partition in topic["Partitions"])
+        for topic in topics
+    )
 
 
 def is_prefix_in_kafka(difference):
@@ -643,6 +660,11 @@ ACCEPTED = [
             steps_have(r"'UserEndpoint': \{"),
             response_has("'StatusCode': [123]"),
         ),
+    ),
+    Rule(
+        quote="DeleteGroups deletes a share group after AlterShareGroupOffsets",
+        name=r"DeleteGroups\.Results\.ErrorCode_" + ONLY_KAFKA_FAILS,
+        condition=follows_alteration_without_partitions,
     ),
     Rule(
         quote="joins again with another instance id",
