@@ -157,7 +157,9 @@ def campaign_steps():
     for number in range(1, 5):
         command = "just differential --seed $SEED --until 25000 --out $WORK/differential-$SEED"
         yield Step(f"differential-{number}", command, requests)
-    yield Step("admission", "just admission --seed $SEED", r"^seed \d+: (.*)")
+    for number in range(1, 3):
+        command = "just admission --seed $SEED --configs 20 --doubtful 100"
+        yield Step(f"admission-{number}", command, r"^seed \d+: (.*)")
 
     # A leak only shows in one long run.
     soak = "compat/system/chaos/soak --seed $SEED --clusters endurance --minutes 120"
