@@ -219,13 +219,24 @@ def is_placement(difference):
         apis = ("LeaveGroup", "ConsumerGroupHeartbeat")
         return any(step["api"] in apis for step in difference.steps)
 
-    # The generated id of a classic member decides whether the assignment of another one changes.
     if difference.path == "ConsumerGroupHeartbeat.Assignment":
-        joins = [step["request"] for step in difference.steps if step["api"] == "JoinGroup"]
-        return any(not join["MemberId"] for join in joins)
+        return depends_on_generated_id(difference)
 
     assignment = r"Assignment\.(Topic|Assigned)Partitions|(Active|Standby)(Tasks|Partitions)"
     return has_several_members(difference.steps) and bool(re.search(assignment, difference.path))
+
+
+def depends_on_generated_id(difference):
+    """Returns whether a classic member with a random id has joined beside several other members of
+    the group. That id decides whose assignment changes.
+    """
+    group_id = difference.step["request"]["GroupId"]
+    steps = [step for step in difference.steps if step["request"].get("GroupId") == group_id]
+    heartbeats = [step for step in steps if step["api"] == "ConsumerGroupHeartbeat"]
+    joins = [step for step in steps if step["api"] == "JoinGroup"]
+
+    has_generated_id = any(not join["request"]["MemberId"] for join in joins)
+    return has_generated_id and has_several_members(heartbeats)
 
 
 def has_several_members(steps):
@@ -335,9 +346,9 @@ def acquires_nothing(difference):
     return "'AcquiredRecords': [{" not in str(difference.response)
 
 
-def follows_alteration_without_partitions(difference):
-    """Returns whether AlterShareGroupOffsets has named a topic, but neither of the partitions 0 and
-    1, which the topics of a sequence have.
+def has_altered_only_unknown_partitions(difference):
+    """Returns whether AlterShareGroupOffsets has named only unknown partitions of a topic. The
+    topics of a sequence start with the partitions 0 and 1.
     """
     steps = [step for step in difference.steps if step["api"] == "AlterShareGroupOffsets"]
     topics = [topic for step in steps for topic in step["request"]["Topics"]]
@@ -664,7 +675,7 @@ ACCEPTED = [
     Rule(
         quote="DeleteGroups deletes a share group after AlterShareGroupOffsets",
         name=r"DeleteGroups\.Results\.ErrorCode_" + ONLY_KAFKA_FAILS,
-        condition=follows_alteration_without_partitions,
+        condition=has_altered_only_unknown_partitions,
     ),
     Rule(
         quote="joins again with another instance id",
