@@ -15,7 +15,7 @@ from compat.packaging.packages.machine import machine
 
 pytestmark = [pytest.mark.containers, pytest.mark.ottla, pytest.mark.timeout(3600)]
 # Git is needed for the clone.
-PREREQUISITES = "gcc make git"
+PREREQUISITES = "gcc g++ make git"
 USER = "developer"
 
 
