@@ -66,10 +66,13 @@ REBUILD = f"""
 
 # Disjoint patterns that select all of Apache Kafka's integration tests.
 UPSTREAM_PARTS = {
-    "core": r"^kafka\.",
+    "api": r"^kafka\.api\.",
+    "core": r"^kafka\.(?!api\.)",
+    "clients": r"^org\.apache\.kafka\.clients\.",
     "connect": r"^org\.apache\.kafka\.connect\.",
     "streams": r"^org\.apache\.kafka\.streams\.",
-    "others": r"^(?!kafka\.|org\.apache\.kafka\.(connect|streams)\.)",
+    "tools": r"^org\.apache\.kafka\.tools\.",
+    "others": r"^(?!kafka\.|org\.apache\.kafka\.(clients|connect|streams|tools)\.)",
 }
 
 # All workloads of `benches/run steady`.
