@@ -122,6 +122,8 @@ def source_steps():
     for number in range(1, 13):
         yield Step(f"simulation-{number}", f"{simulate} --cpu-minutes 30", half_hour)
     yield Step("simulation-twice", f"{simulate} --minutes 10 --twice", r"^\d+ seeds, .*")
+    # Only a campaign of this size fails if an action or a guarantee never occurs.
+    yield Step("simulation-coverage", f"{simulate} --seeds 500", r"^500 seeds, .*")
 
     for path in relative("fuzz/fuzz_targets/*.rs"):
         target = Path(path).stem
