@@ -1,6 +1,7 @@
 """The script of `just qualify`, in a repository with two small steps."""
 
 import shutil
+import signal
 import sys
 
 import pytest
@@ -14,7 +15,7 @@ from collections import namedtuple
 BUILD_CANDIDATE = BUILD_HELPERS = "true"
 Step = namedtuple("Step", "name command summary summary_lines minutes_max")
 STEPS = [
-    Step("first", "test -e $WORK/works", None, 1, 1),
+    Step("first", "echo $SEED >>$WORK/seeds; . $WORK/works", None, 1, 1),
     Step("ci", "cat $OTTLA_BIN", "candidate", 1, 1),
 ]
 """
@@ -73,6 +74,23 @@ def test_a_repetition_needs_a_cause(ctx):
     repository.qualify("--explain", "the cause", "first")
     repository.qualify("--check")
     assert "The release is qualified." in repository.report()
+
+
+def test_an_interruption_needs_a_cause(ctx):
+    repository = Repository(ctx)
+    # The parent of the step is `timeout`, and its parent is the script.
+    repository.write("target/qualify/works", "kill -KILL $(ps -o ppid= -p $PPID)")
+    repository.qualify("first", rc=-signal.SIGKILL)
+
+    repository.write("target/qualify/works")
+    repository.qualify()
+    interrupted_seed, next_seed = (repository.root / "target/qualify/seeds").read_text().split()
+    assert next_seed == interrupted_seed
+    assert "interrupted attempts: 1" in repository.report()
+    assert "first: was interrupted" in repository.qualify("--check", rc=1).err
+
+    repository.qualify("--explain", "a power failure", "first")
+    repository.qualify("--check")
 
 
 def test_the_report_applies_to_one_source(ctx):
