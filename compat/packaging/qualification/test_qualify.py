@@ -96,7 +96,9 @@ def test_an_interruption_needs_a_cause(ctx):
 def test_the_report_applies_to_one_source(ctx):
     repository = Repository(ctx)
     assert "ci: not run" in repository.qualify("--check", rc=1).err
-    repository.qualify(rc=1)
+    repository.qualify("--explain", "no time", "*")
+    assert "ci: must run" in repository.qualify("--check", rc=1).err
+    repository.qualify("*", rc=1)
 
     repository.write("target/qualify/works")
     repository.write("fix")
