@@ -10,6 +10,8 @@ use ottla_storage::batch::{
 };
 
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 20;
+/// Validation does not limit the decompressed size of a batch. No input expands beyond this size.
+const VALID_BYTES_MAX: usize = 1 << 30;
 const NOW_MS: i64 = 1_700_000_000_000;
 
 fuzz_target!(|data: &[u8]| {
@@ -35,8 +37,7 @@ fuzz_target!(|data: &[u8]| {
         &mut WorkBudget::new(quick_bytes, AtOnce),
     ) {
         let stored = [&valid.header_bytes()[..], &valid.body].concat();
-        let count =
-            records(&stored, DECOMPRESSED_BYTES_MAX).map(|all| all.filter(Result::is_ok).count());
+        let count = records(&stored, VALID_BYTES_MAX).map(|all| all.filter(Result::is_ok).count());
         assert_eq!(count.ok(), usize::try_from(valid.header.record_count).ok());
     }
 });
