@@ -79,7 +79,6 @@ impl Byte for MaybeUninit<u8> {}
 /// Reads with `RWF_NOWAIT`, which fails instead of waiting for the disk.
 #[allow(unsafe_code)]
 fn preadv2(file: &File, buffer: &mut [impl Byte], position: u64) -> io::Result<usize> {
-    let position = offset(position)?;
     let vector = libc::iovec {
         iov_base: buffer.as_mut_ptr().cast(),
         iov_len: size_of_val(buffer),
@@ -92,11 +91,17 @@ fn preadv2(file: &File, buffer: &mut [impl Byte], position: u64) -> io::Result<u
             file.as_raw_fd(),
             &raw const vector,
             1,
-            position,
+            offset(position)?,
             libc::RWF_NOWAIT,
         )
     };
-    usize::try_from(read).map_err(|_| io::Error::last_os_error())
+    let read = usize::try_from(read).map_err(|_| io::Error::last_os_error())?;
+
+    // Linux 5.9 and 5.10 can return 0 before the end of the file, in place of EAGAIN (readv(2)).
+    if read == 0 && !buffer.is_empty() && position < file.metadata()?.len() {
+        return Err(io::ErrorKind::WouldBlock.into());
+    }
+    Ok(read)
 }
 
 /// Extends a file to at least `len` bytes that occupy disk space.
