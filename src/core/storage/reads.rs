@@ -89,8 +89,9 @@ fn read_at(file: &File, buffer: &mut [u8], position: u64, blocking: Blocking) ->
     }
 
     match read_now(file, buffer, position) {
-        // The file system does not support non-blocking reads; assume that it is fast.
-        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => {
+        // The file system does not support non-blocking reads, or a seccomp filter denies their
+        // system call. Assume that the disk is fast.
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EOPNOTSUPP | libc::EPERM)) => {
             file.read_at(buffer, position)
         }
         read => read,
