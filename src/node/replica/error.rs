@@ -1,8 +1,15 @@
 //! Errors of partition operations.
 
+use std::sync::LazyLock;
+use std::time::Instant;
+
 use ottla_base::ErrorCode;
+use ottla_base::log_limit::LogLimit;
 use ottla_storage::log::DeleteRecordsError;
 use ottla_storage::{AppendError, ReadError, StorageError};
+use tracing::warn;
+
+static FAILED_READS: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
 
 /// Error of a partition operation. [`ReplicaError::code`] returns the error code for the client.
 #[derive(Debug, thiserror::Error)]
@@ -66,6 +73,18 @@ impl ReplicaError {
             Self::Storage(StorageError::WouldBlock)
                 | Self::Read(ReadError::Storage(StorageError::WouldBlock))
         )
+    }
+
+    /// Logs the error of a read if it is an I/O error, whose cause the client does not receive. A
+    /// missing file is not logged, because a concurrent deletion can remove it.
+    pub fn log_failed_read(&self) {
+        if let Self::Storage(error) | Self::Read(ReadError::Storage(error)) = self
+            && matches!(error, StorageError::Io { .. })
+            && !error.is_not_found()
+            && let Some(suppressed) = FAILED_READS.admit(Instant::now())
+        {
+            warn!(%error, suppressed, "failed to read a log");
+        }
     }
 
     /// Returns whether opening or truncating the log may succeed later: disk space, file

@@ -464,6 +464,7 @@ impl ReadPass {
             Ok(result) => result,
             Err(error) => {
                 self.would_block |= error.would_block();
+                error.log_failed_read();
                 return PartitionResult::failed(error.code());
             }
         };

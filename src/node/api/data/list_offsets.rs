@@ -345,7 +345,10 @@ impl Lookup {
         match self.resolve(partition, requested, search) {
             Ok(offset) => Attempt::Done(Ok(offset)),
             Err(error) if error.would_block() => Attempt::MustWait,
-            Err(error) => Attempt::Done(Err(error.code())),
+            Err(error) => {
+                error.log_failed_read();
+                Attempt::Done(Err(error.code()))
+            }
         }
     }
 

@@ -411,7 +411,10 @@ fn read_partition(
         Ok(Some(batches)) => Some(PartitionRead::Batches(batches)),
         Ok(None) => Some(PartitionRead::Empty),
         Err(error) if error.would_block() => None,
-        Err(error) => Some(PartitionRead::Failed(error.code())),
+        Err(error) => {
+            error.log_failed_read();
+            Some(PartitionRead::Failed(error.code()))
+        }
     }
 }
 
