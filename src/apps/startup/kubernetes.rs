@@ -42,11 +42,15 @@ pub fn write_termination_message(message: &str) {
 /// `[NAMESPACE/]NAME`. Blocks.
 pub fn read(kind: KubernetesObject, path: &str) -> Result<BTreeMap<String, String>, String> {
     // The caller may be a thread of a runtime, on which `block_on` would panic.
-    let joined = std::thread::scope(|scope| scope.spawn(|| entries(kind, path)).join());
-    match joined {
-        Ok(entries) => entries.map_err(|error| format!("{error:#}")),
-        Err(_) => Err("the request panicked".to_owned()),
-    }
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new()
+            .spawn_scoped(scope, || entries(kind, path))
+            .map_err(|error| format!("failed to start a thread: {error}"))?;
+        match thread.join() {
+            Ok(entries) => entries.map_err(|error| format!("{error:#}")),
+            Err(_) => Err("the request panicked".to_owned()),
+        }
+    })
 }
 
 fn entries(kind: KubernetesObject, path: &str) -> Result<BTreeMap<String, String>> {

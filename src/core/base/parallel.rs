@@ -3,6 +3,7 @@
 
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 
 /// Runs `work` for all items on up to `threads` threads, and returns the first error. A thread
 /// stops at its first error. A panic continues in the caller when all threads have ended.
@@ -22,14 +23,21 @@ pub fn try_for_each<T: Sync, E: Send>(
     run_on(threads.min(items.len()), &run)
 }
 
-/// Calls `run` once on each of `threads` threads. A single call runs on the caller's thread.
+/// Calls `run` once on each of `threads` threads, or on as many as the system can start. A single
+/// call runs on the caller's thread.
 fn run_on<E: Send>(threads: usize, run: &(dyn Fn() -> Result<(), E> + Sync)) -> Result<(), E> {
     if threads <= 1 {
         return run();
     }
 
-    std::thread::scope(|scope| {
-        let handles: Vec<_> = (0..threads).map(|_| scope.spawn(run)).collect();
+    thread::scope(|scope| {
+        let handles: Vec<_> = (0..threads)
+            .map_while(|_| thread::Builder::new().spawn_scoped(scope, run).ok())
+            .collect();
+        if handles.is_empty() {
+            return run();
+        }
+
         for handle in handles {
             match handle.join() {
                 Ok(result) => result?,

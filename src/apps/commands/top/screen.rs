@@ -56,7 +56,7 @@ impl Screen {
 
         // The thread is detached and runs until the process exits, because a read from the terminal
         // cannot be cancelled.
-        thread::spawn(move || read_keys(&sender));
+        thread::Builder::new().spawn(move || read_keys(&sender))?;
         Ok(screen)
     }
 
