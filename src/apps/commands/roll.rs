@@ -29,8 +29,6 @@ pub const HELP: &str = "\
 Examples:
   ottla cluster roll --exec 'ssh {host} sudo systemctl restart ottla'
   ottla cluster roll --exec 'kubectl delete pod ottla-{id}' --by-rack --yes
-  ottla cluster roll --exec 'ssh {host} \"systemctl disable --now kafka && systemctl enable --now \
-                        ottla\"'
 
 For each broker and controller, the roll waits until all partitions and the quorum stay available \
                         without the
