@@ -262,7 +262,7 @@ enum Command {
     /// Complete a command. The scripts of `completion` call this.
     #[command(hide = true)]
     Complete(completion::Complete),
-    /// Run a node in a pod of Strimzi. The scripts of the image ottla:strimzi call this.
+    /// Run a node in a pod of Strimzi (preview). The scripts of the image ottla:strimzi call this.
     #[command(hide = true, subcommand)]
     Strimzi(strimzi::Strimzi),
     /// Run the steps of a Job of the Helm chart.
