@@ -94,7 +94,7 @@ pub fn run(Check { node, queries }: &Check) -> ExitCode {
     }
 
     if findings.warnings > 0 {
-        println!("the node can start, but check the warnings about its security");
+        println!("the node can start, but check the warnings");
     } else {
         println!("no problems found");
     }
