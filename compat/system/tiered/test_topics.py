@@ -327,6 +327,33 @@ def test_delete_records(ctx):
     expect_values(cluster, "t", values[4:], 4)
 
 
+@pytest.mark.ci
+def test_follower_with_an_old_log_start_offset(ctx):
+    """A follower learns from the metadata topic that remote segments were deleted. Its leader may
+    not know that, if it still has the records on its disk.
+    """
+    cluster, _ = three_segments(ctx, store={"broker.session.timeout.ms": 3_600_000})
+    leader, follower = cluster[1], cluster[2]
+    for partition in range(2):
+        cluster.move(METADATA_TOPIC, [3], partition)
+    delete_records(cluster, "t", 6)
+    wait_for_starts(cluster, (6,))
+
+    # This is the state after a crash before the next checkpoint.
+    follower.stop()
+    checkpoint = follower.replica_dir("t").parent / "log-start-offset-checkpoint"
+    checkpoint.write_text("0\n1\nt 0 0\n")
+    leader.pause()
+    follower.start()
+
+    eventually(
+        lambda: follower.fetch("t", 0)["ErrorCode"] == OFFSET_OUT_OF_RANGE,
+        "the follower knows that the records are deleted",
+    )
+    expect_eq(follower.fetch("t", 6)["ErrorCode"], 0, "the error of a retained record")
+    leader.resume()
+
+
 def test_retention(ctx):
     """Total retention deletes remote segments by size and by time, unless the cleanup policy is
     empty.

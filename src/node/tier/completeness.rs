@@ -53,6 +53,9 @@ impl Tier {
             // The gaps are compared with the tiered end, the first offset without a remote copy.
             tier.update_tiered_end(&partition)?;
             log.compare_gaps_with_remote(tier.clock.now_ms())?;
+            if !partition.is_leader() {
+                tier.skip_deleted_segments(&partition)?;
+            }
 
             let local_start = log.local_start_offset();
             let lineage = Lineage::of(&log);
@@ -65,6 +68,28 @@ impl Tier {
             Ok(missing)
         })
         .await?
+    }
+
+    /// Advances the log start offset of a follower past the deleted remote segments. Blocks.
+    ///
+    /// A crash can reset that offset to its last checkpoint. The leader does not correct it if it
+    /// still has the records on its disk, and then all reads of them from the follower would fail.
+    fn skip_deleted_segments(&self, partition: &Partition) -> Result<()> {
+        let log = partition.log();
+        let truncations = log.truncations();
+        let remote = log.log_start_offset()..log.local_start_offset();
+        let lineage = Lineage::of(&log);
+
+        // Only a recorded deletion counts. The leader epochs of a follower can also start later
+        // because it has lost files, which the other replicas may still have.
+        let start = self.metadata.with_segments(partition.id(), |segments| {
+            let deleted_before = segments.deleted_before(remote.clone(), &lineage);
+            deleted_before.min(segments.deleted_end())
+        });
+        if start > remote.start {
+            log.skip_deleted_remote(start, truncations)?;
+        }
+        Ok(())
     }
 
     /// Fails, and keeps this replica out of the ISR, if other in-sync replicas still have some of

@@ -438,6 +438,11 @@ impl PartitionSegments {
         })
     }
 
+    /// Returns the largest end offset of the segments whose deletion is recorded, or 0.
+    pub fn deleted_end(&self) -> i64 {
+        self.deleted_end
+    }
+
     /// Returns the offset below which the records are known to be deleted. `remote` is the range
     /// from the log start offset to the local start offset.
     ///

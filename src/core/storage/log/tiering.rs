@@ -76,6 +76,17 @@ impl Log {
         }
     }
 
+    /// Advances the log start offset to `offset`, below which the remote segments are deleted. It
+    /// never passes a local record. Does nothing if [`Log::truncations`] has changed since the
+    /// caller compared this log with the remote segments. Blocks.
+    pub fn skip_deleted_remote(&self, offset: i64, truncations: u64) -> Result<()> {
+        let writer = self.lock_writer();
+        if self.truncations() != truncations || self.is_closed() {
+            return Ok(());
+        }
+        self.raise_log_start(&writer, offset.min(self.local_start_offset()))
+    }
+
     /// Resolves the offset gaps that startup has found between segments
     /// (`docs/developing/repair.md`). [`Log::tiered_end`] must be current. Blocks.
     ///
