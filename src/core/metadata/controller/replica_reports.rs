@@ -53,6 +53,9 @@ record_schema! {
         /// Whether the replica was eligible until its broker crashed, and appears to have lost
         /// nothing. A last known leader with this flag is elected without waiting for reports.
         appears_intact: bool, tag 0;
+        /// For an empty log after a restart, the epoch in which it ends. No batch confirms this
+        /// entry of the checkpoint file, so it never excludes the log of another replica.
+        checkpointed_epoch: Vec<ReportedEpoch>, tag 1;
     }
 
     /// A leader epoch and the offset of its first record.
@@ -105,7 +108,8 @@ impl ReportedLog {
     /// Returns whether this log is empty because all records of `other`, and later ones, were
     /// deleted. Electing `other` would assign the offsets of those later records again.
     fn has_deleted_all_of(&self, other: &Self) -> bool {
-        let has_reached_epoch_of_other = match (self.epochs.last(), other.epochs.last()) {
+        let own = self.epochs.last().or(self.checkpointed_epoch.last());
+        let has_reached_epoch_of_other = match (own, other.epochs.last()) {
             (Some(own), Some(others)) => own.epoch >= others.epoch,
             (Some(_), None) => other.is_empty(),
             (None, _) => false,
@@ -673,10 +677,12 @@ mod tests {
 
         for (logs, epoch, leader) in cases {
             let mut empty = log("----");
-            empty.epochs.extend(epoch.map(|epoch| ReportedEpoch {
-                epoch,
-                start_offset: empty.end_offset,
-            }));
+            empty
+                .checkpointed_epoch
+                .extend(epoch.map(|epoch| ReportedEpoch {
+                    epoch,
+                    start_offset: empty.end_offset,
+                }));
 
             let mut cluster = Cluster::crashed(&[1, 2, 3], &[]);
             cluster.report(1, log(logs[0]));
