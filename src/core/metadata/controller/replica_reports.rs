@@ -108,9 +108,9 @@ impl ReportedLog {
     /// Returns whether this log is empty because all records of `other`, and later ones, were
     /// deleted. Electing `other` would assign the offsets of those later records again.
     fn has_deleted_all_of(&self, other: &Self) -> bool {
-        let own = self.epochs.last().or(self.checkpointed_epoch.last());
-        let has_reached_epoch_of_other = match (own, other.epochs.last()) {
-            (Some(own), Some(others)) => own.epoch >= others.epoch,
+        let end_epoch = self.epochs.last().or(self.checkpointed_epoch.last());
+        let has_reached_epoch_of_other = match (end_epoch, other.epochs.last()) {
+            (Some(ours), Some(theirs)) => ours.epoch >= theirs.epoch,
             (Some(_), None) => other.is_empty(),
             (None, _) => false,
         };
@@ -301,7 +301,7 @@ impl ReplicaReports {
         }
     }
 
-    /// Returns the replica to elect: the last known leader, unless another log extends its log.
+    /// Returns the replica to elect: the last known leader, unless another log ends after its log.
     /// Returns `None` if the election must wait for reports.
     pub fn most_complete_replica(&self, partition: &Leaderless<'_>) -> Option<i32> {
         let others: Vec<(i32, LogState<'_>)> = partition
