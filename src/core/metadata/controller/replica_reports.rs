@@ -53,9 +53,6 @@ record_schema! {
         /// Whether the replica was eligible until its broker crashed, and appears to have lost
         /// nothing. A last known leader with this flag is elected without waiting for reports.
         appears_intact: bool, tag 0;
-        /// For an empty log after a restart, the epoch in which it ends. No batch confirms this
-        /// entry of the checkpoint file, so it never excludes the log of another replica.
-        checkpointed_epoch: Vec<ReportedEpoch>, tag 1;
     }
 
     /// A leader epoch and the offset of its first record.
@@ -105,26 +102,11 @@ impl ReportedLog {
         self.end_offset > other.end_offset && !self.may_have_diverged_from(other)
     }
 
-    /// Returns whether this log is empty because all records of `other`, and later ones, were
-    /// deleted. Electing `other` would assign the offsets of those later records again.
-    fn has_deleted_all_of(&self, other: &Self) -> bool {
-        let end_epoch = self.epochs.last().or(self.checkpointed_epoch.last());
-        let has_reached_epoch_of_other = match (end_epoch, other.epochs.last()) {
-            (Some(ours), Some(theirs)) => ours.epoch >= theirs.epoch,
-            (Some(_), None) => other.is_empty(),
-            (None, _) => false,
-        };
-        self.is_empty() && self.end_offset > other.end_offset && has_reached_epoch_of_other
-    }
-
-    fn is_empty(&self) -> bool {
-        self.start_offset >= self.end_offset
-    }
-
     /// Returns whether this log may differ from a shorter log before the end of that log.
     fn may_have_diverged_from(&self, shorter: &Self) -> bool {
         // An empty log has no record to compare, only the epoch in which it ends, if that is known.
-        if shorter.is_empty() {
+        let is_shorter_empty = shorter.start_offset >= shorter.end_offset;
+        if is_shorter_empty {
             let end = shorter.epochs.last();
             return end.is_some_and(|entry| !self.has_reached_epoch(entry.epoch));
         }
@@ -301,7 +283,7 @@ impl ReplicaReports {
         }
     }
 
-    /// Returns the replica to elect: the last known leader, unless another log ends after its log.
+    /// Returns the replica to elect: the last known leader, unless another log extends its log.
     /// Returns `None` if the election must wait for reports.
     pub fn most_complete_replica(&self, partition: &Leaderless<'_>) -> Option<i32> {
         let others: Vec<(i32, LogState<'_>)> = partition
@@ -335,40 +317,28 @@ impl ReplicaReports {
             return None;
         }
 
-        let reported = others.iter().filter_map(|(id, state)| match state {
-            LogState::Reported(received) => Some((*id, &received.log)),
-            LogState::Awaited | LogState::Unavailable => None,
-        });
-        let mut best = longest_extension(&last.log, reported.clone())
-            .unwrap_or((partition.last_leader, &last.log));
-
-        // An empty log is compared only with the best one. Its epoch may have no record, so it must
-        // not win against a log that ends later.
-        for (id, log) in reported {
-            if log.has_deleted_all_of(best.1) {
-                best = (id, log);
-            }
-        }
-        Some(best.0)
+        Some(longest_extension(&last.log, &others).unwrap_or(partition.last_leader))
     }
 }
 
 /// Returns the replica with the most complete of the reported logs that extend `base`.
-fn longest_extension<'a>(
-    base: &ReportedLog,
-    replicas: impl Iterator<Item = (i32, &'a ReportedLog)>,
-) -> Option<(i32, &'a ReportedLog)> {
+fn longest_extension(base: &ReportedLog, replicas: &[(i32, LogState<'_>)]) -> Option<i32> {
     let completeness = |log: &ReportedLog| (log.last_epoch(), log.end_offset);
 
     let mut best: Option<(i32, &ReportedLog)> = None;
-    for (id, log) in replicas {
+    for (id, state) in replicas {
+        let LogState::Reported(received) = state else {
+            continue;
+        };
+        let log = &received.log;
+
         // Of equal logs, the first is kept, because it belongs to the more preferred replica.
         let is_better = best.is_none_or(|(_, best_log)| completeness(log) > completeness(best_log));
         if log.extends(base) && is_better {
-            best = Some((id, log));
+            best = Some((*id, log));
         }
     }
-    best
+    best.map(|(id, _)| id)
 }
 
 /// A partition whose ISR and ELR are empty, and whose last known leader can be elected.
@@ -656,38 +626,6 @@ mod tests {
                 );
                 assert!(state.last_known_elr.is_empty());
             }
-        }
-    }
-
-    #[test]
-    fn an_empty_log_is_elected_if_it_has_deleted_the_records_of_the_others() {
-        // Broker 3 has deleted four records, and its log ends in this epoch.
-        let cases = [
-            (["11", "111"], Some(1), 3),
-            (["11", "1"], Some(2), 3),
-            (["", ""], Some(1), 3),
-            (["11", "111"], None, 2),
-            (["11", "1111"], Some(1), 2),
-            // Broker 3 has led epoch 2 without a record. The fifth record may be committed since.
-            (["11", "11111"], Some(2), 2),
-            // Broker 3 has missed an unclean election.
-            (["11", "112"], Some(1), 2),
-            (["??", ""], Some(1), 1),
-        ];
-
-        for (logs, epoch, leader) in cases {
-            let mut empty = log("----");
-            empty
-                .checkpointed_epoch
-                .extend(epoch.map(|epoch| ReportedEpoch {
-                    epoch,
-                    start_offset: empty.end_offset,
-                }));
-
-            let mut cluster = Cluster::crashed(&[1, 2, 3], &[]);
-            cluster.report(1, log(logs[0]));
-            cluster.report(2, log(logs[1]));
-            assert_eq!(cluster.report(3, empty), leader, "{logs:?} {epoch:?}");
         }
     }
 

@@ -48,7 +48,7 @@ use crate::batch::HEADER_BYTES;
 use crate::batch_iter::{BatchIter, DamagedRange};
 use crate::config::LogConfig;
 use crate::disk::RunEntry;
-use crate::epoch_cache::{self, EpochCache, EpochStart};
+use crate::epoch_cache::{self, EpochCache};
 use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::partition_dir::PartitionDir;
@@ -189,8 +189,6 @@ impl UnrecoveredLog {
         checkpointed: &Checkpointed,
         now_ms: i64,
     ) -> Result<Recovered> {
-        let first_checkpointed_epoch = epochs.entries().first().copied();
-
         let quarantine = quarantine_of(&self.dir, &self.identity);
         let mut recovery = Recovery::new(
             &self.dir,
@@ -242,7 +240,6 @@ impl UnrecoveredLog {
             may_have_removed,
             epochs,
             removed_epoch,
-            first_checkpointed_epoch,
             log_start,
             local_start,
             end_offset,
@@ -562,11 +559,7 @@ impl UnrecoveredLog {
             config: ArcSwap::new(self.config),
             segments: SegmentList::new(parts.segments),
             offsets,
-            epochs: LeaderEpochs::new(
-                parts.epochs,
-                parts.removed_epoch,
-                parts.first_checkpointed_epoch,
-            ),
+            epochs: LeaderEpochs::new(parts.epochs, parts.removed_epoch),
             append_lock: AppendLock::new(Writer::new(end.offset)),
             flush_state,
             cleaning: CompactionState::default(),
@@ -596,7 +589,6 @@ struct Recovered {
     /// The largest epoch that was removed from the cache because it has no records before the log
     /// end. The file still has it.
     removed_epoch: Option<i32>,
-    first_checkpointed_epoch: Option<EpochStart>,
 
     log_start: i64,
     local_start: i64,

@@ -357,13 +357,6 @@ impl Log {
         self.epochs.entries().to_vec()
     }
 
-    /// Returns the first leader epoch of the checkpoint file if it starts at the log end, which
-    /// shows that all earlier records were deleted. Startup removes such an entry from the cache.
-    pub fn checkpointed_epoch_at_end(&self) -> Option<EpochStart> {
-        let first = self.epochs.first_checkpointed();
-        first.filter(|first| first.start_offset == self.log_end_offset())
-    }
-
     /// Returns the total size of all segments.
     pub fn size_bytes(&self) -> u64 {
         self.segments.size_bytes()

@@ -16,7 +16,6 @@ use ottla_base::{TopicIdPartition, Uuid};
 use ottla_metadata::Image;
 use ottla_metadata::controller::{DamagedReplica, ReplicaReport, ReportedEpoch, ReportedLog};
 use ottla_metadata::image;
-use ottla_storage::EpochStart;
 use ottla_storage::dirs::LogDir;
 
 use crate::log_dirs::unwritable::WRITABLE_BYTES;
@@ -194,10 +193,10 @@ fn reported_log(partition: &Partition, epochs_max: usize, appears_intact: bool) 
         entries.retain(|entry| entry.start_offset < end_offset);
     }
     let omitted = entries.len().saturating_sub(epochs_max);
-    let reported = |entry: &EpochStart| ReportedEpoch {
+    let epochs = entries.iter().skip(omitted).map(|entry| ReportedEpoch {
         epoch: entry.epoch,
         start_offset: entry.start_offset,
-    };
+    });
 
     ReportedLog {
         topic_id: partition.id().topic_id,
@@ -205,12 +204,7 @@ fn reported_log(partition: &Partition, epochs_max: usize, appears_intact: bool) 
         leader_epoch,
         start_offset,
         end_offset,
-        epochs: entries.iter().skip(omitted).map(reported).collect(),
+        epochs: epochs.collect(),
         appears_intact,
-        checkpointed_epoch: log
-            .checkpointed_epoch_at_end()
-            .iter()
-            .map(reported)
-            .collect(),
     }
 }

@@ -37,17 +37,11 @@ pub(crate) struct LeaderEpochs {
     first_verified: AtomicI64,
     /// Largest epoch that was removed at startup but is still in the checkpoint file, or [`NONE`].
     removed: AtomicI64,
-    /// First entry of the checkpoint file at startup.
-    first_checkpointed: Option<EpochStart>,
 }
 
 impl LeaderEpochs {
     /// `removed` is the largest epoch that startup has removed from the end of `cache`.
-    pub fn new(
-        cache: EpochCache,
-        removed: Option<i32>,
-        first_checkpointed: Option<EpochStart>,
-    ) -> Self {
+    pub fn new(cache: EpochCache, removed: Option<i32>) -> Self {
         let latest = latest_of(&cache);
         Self {
             entries: ArcSwap::new(Arc::clone(cache.entries())),
@@ -55,12 +49,7 @@ impl LeaderEpochs {
             latest: AtomicI64::new(latest),
             first_verified: AtomicI64::new(latest),
             removed: AtomicI64::new(removed.map_or(NONE, i64::from)),
-            first_checkpointed,
         }
-    }
-
-    pub fn first_checkpointed(&self) -> Option<EpochStart> {
-        self.first_checkpointed
     }
 
     #[inline]

@@ -294,39 +294,6 @@ fn old_segments_go_by_time_and_never_past_the_watermark() {
     assert_eq!(bench.append(5_000_000, &["x"]).first_offset, 30);
 }
 
-/// A log with this epoch can be elected, and the other replicas then delete their records.
-#[test]
-fn only_deleted_records_leave_a_checkpointed_epoch_at_the_end() {
-    for is_deleted in [true, false] {
-        let dir = tempfile::tempdir().unwrap();
-        let config = Arc::new(small());
-
-        let log = open(dir.path(), &config, Checkpointed::NOTHING);
-        log.append_as_follower(&replicated(0, 4, &["a", "b"]), 4, 0)
-            .unwrap();
-        let path = log.path().to_path_buf();
-        log.close().unwrap();
-
-        // Only an empty segment remains. A deletion also advances the first leader epoch.
-        std::fs::remove_file(path.join("00000000000000000000.log")).unwrap();
-        std::fs::write(path.join("00000000000000000002.log"), "").unwrap();
-        if is_deleted {
-            std::fs::write(path.join("leader-epoch-checkpoint"), "0\n1\n4 2\n").unwrap();
-        }
-
-        let synced = Checkpointed {
-            recovery_point: 2,
-            high_watermark: 2,
-            ..Checkpointed::NOTHING
-        };
-        let log = open(dir.path(), &config, synced);
-        assert_eq!(log.log_end_offset(), 2);
-
-        let epoch = log.checkpointed_epoch_at_end().map(|end| end.epoch);
-        assert_eq!(epoch, is_deleted.then_some(4));
-    }
-}
-
 #[test]
 fn surplus_bytes_go_oldest_first() {
     let bench = Bench::new(LogConfig {
