@@ -414,6 +414,38 @@ def test_longest_log_has_a_hole(ctx):
     cluster.expect_values("t", ["v0", "v1", "v2", "v4"])
 
 
+def test_retention_has_emptied_a_follower(ctx):
+    """The empty log of a broker with a shorter retention ends after that of the last leader. It is
+    not elected, because the other replicas would delete their records.
+    """
+    cluster = ProductionCluster(ctx, 3, settings={RECOVERY_TIMEOUT: 600_000}, start=False)
+    cluster[2].configure(
+        {
+            "log.retention.ms": 1,
+            "log.retention.check.interval.ms": 100,
+            "log.initial.task.delay.ms": 0,
+        }
+    )
+    cluster.start()
+    cluster.create("t", [1, 2], min_insync_replicas=2)
+    cluster.write("t", *numbered(5))
+    eventually(
+        lambda: [int(segment.stem) for segment in cluster[2].segments("t")] == [5],
+        "the follower has deleted all records",
+    )
+
+    cut_power(cluster[2])
+    cluster.wait_for("t", isr=[1])
+    cut_power(cluster[1])
+    data = log_bytes(cluster[1])
+    cluster[1].segments("t")[0].write_bytes(data[: list(decode(data))[3].position])
+    cluster[2].start()
+    cluster[1].start()
+
+    cluster.wait_for("t", leader=1, isr=[1, 2])
+    cluster.expect_values("t", numbered(3))
+
+
 def test_apache_kafka_does_not_report_its_log(ctx):
     """The election does not wait for the report of a running broker of Apache Kafka, which can
     follow the elected replica.
