@@ -36,6 +36,10 @@ super::rows! {
     /// A power loss of all replicas loses committed records that one of them had not synced.
     /// KIP-966 (motivation) tolerates only `min.insync.replicas` - 1 such shutdowns.
     UNSYNCED_RECORDS_IN_BLACKOUT,
+    /// After all eligible replicas have crashed, the elected log can end before that of a replica
+    /// whose records are all deleted. The checks then treat the election as an unclean one. Kafka's
+    /// `PartitionChangeBuilder` elects the last known leader, wherever its log ends.
+    DELETED_OFFSETS_ARE_ASSIGNED_AGAIN,
     /// A replica may have compacted a key because of a record that a blackout then loses. This
     /// requires an election without ELR, or an unrepairable range (`docs/developing/repair.md`). It
     /// follows from the loss that KIP-966 (motivation) describes, so not with `flush.messages=1`.

@@ -23,7 +23,7 @@ use crate::checks::replicas::{Content, read_topic};
 use crate::cluster::{Cluster, any, client_config, connect, one_in};
 use crate::guarantees::has_broken_sequence;
 use crate::guarantees::tolerances::DUPLICATE_OF_FORGOTTEN_BATCH;
-use crate::observer;
+use crate::observer::{self, World};
 use crate::report::{self, fail};
 
 /// A partition and an offset.
@@ -205,8 +205,10 @@ impl Stream {
 
     /// Returns whether the topic was deleted, or has had an unclean election.
     fn may_have_lost_records(&self) -> bool {
-        self.may_lose_records.get()
-            && observer::inspect(|world| world.metadata.may_have_lost_records(&self.name))
+        observer::inspect(|World { metadata, .. }| {
+            (self.may_lose_records.get() && metadata.may_have_lost_records(&self.name))
+                || metadata.has_reused_deleted_offsets(&self.name)
+        })
     }
 
     /// Waits for the producer. Each replica must have each acknowledged record at its offset,

@@ -159,6 +159,17 @@ impl Log {
         last.map_or(active.base_offset, |batch| batch.header.next_offset())
     }
 
+    /// Returns whether the leader epochs start at the end of the log. If segments were lost or are
+    /// in remote storage, the first epoch starts earlier.
+    pub fn has_deleted_all_records(&self, kernel: &Kernel) -> bool {
+        let checkpoint = self.file(kernel, "leader-epoch-checkpoint");
+        let text = String::from_utf8_lossy(checkpoint.unwrap_or_default());
+
+        // The entries follow the lines with the version and the count.
+        let first = text.lines().nth(2).and_then(|line| line.split_once(' '));
+        first.is_some_and(|(_, start)| start.parse() == Ok(self.end_offset()))
+    }
+
     /// Returns the offset up to which the log is certain to survive a power loss. This requires
     /// syncs of its segments and of their directory.
     pub fn synced_end_offset(&self, kernel: &Kernel) -> i64 {

@@ -8,7 +8,7 @@
 //! During a change of the voters, the majorities of the old and of the new set overlap, so either
 //! one suffices.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -95,6 +95,8 @@ pub struct Metadata {
     images: Vec<(Duration, Arc<Image>)>,
     /// The name of each topic that has ever existed.
     topic_names: BTreeMap<Uuid, Arc<str>>,
+    /// The partitions and leader epochs for which [`Self::reuses_deleted_offsets`] holds.
+    offset_reuses: BTreeSet<(TopicIdPartition, i32)>,
 
     /// The end offset that each replica has acknowledged, by epoch.
     acknowledged: BTreeMap<i32, BTreeMap<Voter, i64>>,
@@ -110,6 +112,7 @@ impl Metadata {
             replay: Replay::new(Image::empty()),
             images: vec![(Duration::ZERO, Arc::new(Image::empty()))],
             topic_names: BTreeMap::from([(METADATA_TOPIC_ID, METADATA_TOPIC.into())]),
+            offset_reuses: BTreeSet::new(),
             acknowledged: BTreeMap::new(),
             latest_epoch: 0,
         }
@@ -153,6 +156,18 @@ impl Metadata {
                         })
                     })
             })
+    }
+
+    /// Returns whether the leader of an epoch was elected from outside the ISR and the ELR,
+    /// although another replica had deleted all of its records, and later ones.
+    pub fn reuses_deleted_offsets(&self, id: TopicIdPartition, leader_epoch: i32) -> bool {
+        self.offset_reuses.contains(&(id, leader_epoch))
+    }
+
+    /// Returns whether [`Self::reuses_deleted_offsets`] has held for a topic with this name.
+    pub fn has_reused_deleted_offsets(&self, name: &str) -> bool {
+        let mut topic_ids = self.offset_reuses.iter().map(|(id, _)| id.topic_id);
+        topic_ids.any(|id| self.topic_names.get(&id).is_some_and(|it| **it == *name))
     }
 
     /// Returns the latest state of a partition.
@@ -227,6 +242,7 @@ impl Metadata {
         self.replay.take_delta();
 
         let after = Arc::new(self.replay.image().clone());
+        self.record_offset_reuses(kernel, logs, &after);
         self.images.push((kernel.now, after.clone()));
         self.batches.push(batch.clone());
         Ok(Some(Commit {
@@ -235,6 +251,32 @@ impl Metadata {
             before,
             after,
         }))
+    }
+
+    /// Looks at the elections between the latest image and `after`.
+    fn record_offset_reuses(&mut self, kernel: &Kernel, logs: &Logs, after: &Image) {
+        for topic in after.topics.iter() {
+            for (&partition, new) in &topic.partitions {
+                let id = TopicIdPartition {
+                    topic_id: topic.id,
+                    partition,
+                };
+                let old = self.partition(id);
+                if !old.is_some_and(|old| elects_outsider(old, new)) {
+                    continue;
+                }
+
+                let elected_end = logs.on_node(new.leader, id).map(Log::end_offset).max();
+                let is_later_and_empty = |log: &Log| {
+                    new.replicas.contains(&log.node)
+                        && log.end_offset() > elected_end.unwrap_or(0)
+                        && log.has_deleted_all_records(kernel)
+                };
+                if logs.of_partition(id).any(is_later_and_empty) {
+                    self.offset_reuses.insert((id, new.leader_epoch));
+                }
+            }
+        }
     }
 
     fn next_committed_batch(&self, logs: &Logs) -> Option<Batch> {

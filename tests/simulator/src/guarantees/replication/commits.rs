@@ -213,17 +213,16 @@ impl History {
         Ok(())
     }
 
-    /// Shortens the committed log to the part that the leader of `epoch` has.
-    pub fn accept_unclean_election(&mut self, world: &World<'_>, epoch: i32, leader: i32) {
-        let log = self.served_log(world, leader);
+    /// Shortens the committed log to the part that the leader of a new state has. Returns whether
+    /// that has removed a batch.
+    pub fn accept_unclean_election(&mut self, world: &World<'_>, state: &Partition) -> bool {
+        let log = self.served_log(world, state.isr[0]);
         let mut headers = log.into_iter().flat_map(Log::batches).map(|it| &it.header);
         let last_shared = headers.rfind(|header| self.is_committed(header));
         let end = last_shared.map_or(0, BatchHeader::next_offset);
 
-        if !self.committed.split_off(&end).is_empty() {
-            tolerances::LOSS_IN_UNCLEAN_ELECTION.count();
-        }
-        self.first_valid_epoch = epoch;
+        self.first_valid_epoch = state.leader_epoch;
+        !self.committed.split_off(&end).is_empty()
     }
 
     /// If all replicas have lost power, shortens the committed log to the part that has survived on

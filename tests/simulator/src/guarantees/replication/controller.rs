@@ -16,6 +16,7 @@ use super::brokers::{Brokers, MIN_ISR, min_isr, setting};
 use super::commits::eligible_replicas;
 use super::history::{History, State};
 use crate::guarantees::require;
+use crate::guarantees::tolerances::{DELETED_OFFSETS_ARE_ASSIGNED_AGAIN, LOSS_IN_UNCLEAN_ELECTION};
 use crate::observer::{Commit, Loss, World};
 
 impl Replication {
@@ -283,8 +284,14 @@ impl Transition<'_> {
         );
 
         if is_enabled {
-            history.accept_unclean_election(world, after.leader_epoch, leader);
+            LOSS_IN_UNCLEAN_ELECTION.excuses(history.accept_unclean_election(world, after));
             return Ok(());
+        }
+
+        let metadata = world.metadata;
+        if metadata.reuses_deleted_offsets(history.id, after.leader_epoch) {
+            let has_removed_batches = history.accept_unclean_election(world, after);
+            DELETED_OFFSETS_ARE_ASSIGNED_AGAIN.excuses(has_removed_batches);
         }
         self.check_longest_log(world, history, leader)
     }

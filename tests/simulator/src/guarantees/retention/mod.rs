@@ -203,7 +203,11 @@ impl Retention {
             self.former_replicas.extend(removed.map(|node| (id, *node)));
 
             let unclean = settings.get("unclean.leader.election.enable");
-            if unclean.is_some_and(|value| value == "true") && elects_outsider(old, state) {
+            let may_lose_records = unclean.is_some_and(|value| value == "true")
+                || world
+                    .metadata
+                    .reuses_deleted_offsets(id, state.leader_epoch);
+            if may_lose_records && elects_outsider(old, state) {
                 RETENTION_IS_NOT_CHECKED_AFTER_LOSS.excuses(history.is_binding);
                 history.end_binding("an unclean election");
             }
