@@ -372,8 +372,11 @@ def test_retention(ctx):
     stays(lambda: offset(cluster, "t", EARLIEST) == 3, "an empty policy keeps the records", 1)
     cluster.alter("t", cleanup_policy="delete")
     eventually(lambda: not objects(cluster), "all objects are deleted")
+
+    # As in Apache Kafka, retention does not wait for the followers, and a new leader corrects its
+    # log start offset in a background task.
     cluster.move("t", [2, 1])
-    expect_eq(cluster.offsets("t"), (9, 9))
+    eventually(lambda: cluster.offsets("t") == (9, 9), "the new leader has the log start offset")
 
 
 def test_disable(ctx):
