@@ -171,15 +171,16 @@ def campaign_steps():
     figures = r"^(?:\| total \|[^a-z]*|(?:p99|memory|descriptors|finding:) .*|\w+ was not injected)"
     yield Step("endurance", f"{soak} --client-kbit 100", figures, 12, minutes_max=160)
 
+    in_cluster = ("CLUSTER_CORRUPTIONS=1000", "test_campaign", r" s: .*?(corruptions: \d+)")
     disks = [
-        ("corruption-cluster-1", "CLUSTER_CORRUPTIONS=1000", "test_campaign"),
-        ("corruption-cluster-2", "CLUSTER_CORRUPTIONS=1000", "test_campaign"),
-        ("corruption-node", "CORRUPTIONS=500", "test_corruption"),
-        ("power-cuts", "POWER_CUTS=250", "test_power_cuts"),
+        ("corruption-cluster-1", *in_cluster),
+        ("corruption-cluster-2", *in_cluster),
+        ("corruption-node", "CORRUPTIONS=2000", "test_corruption", r"all files: .*"),
+        ("power-cuts", "POWER_CUTS=1000", "test_power_cuts", r"cuts during a commit: .*"),
     ]
-    for name, size, module in disks:
-        command = f"DISK_SEED=$SEED {size} compat/run -m '' compat/system/disks/{module}.py"
-        yield Step(name, f"echo {size}; {command}", rf"^{size}$|\d+ passed(?=.* in \d)", 2)
+    for name, size, module, counts in disks:
+        command = f"DISK_SEED=$SEED {size} compat/run -s -m '' compat/system/disks/{module}.py"
+        yield Step(name, command, counts)
 
 
 def benchmark_steps():
