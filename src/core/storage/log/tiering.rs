@@ -103,7 +103,9 @@ impl Log {
         let tiered_end = self.tiered_end();
 
         // Removing the segments before the last such gap also removes the earlier gaps.
-        let last_remote = gaps.iter().rfind(|gap| self.is_remote_gap(gap, tiered_end));
+        let last_remote = gaps
+            .iter()
+            .rfind(|gap| self.is_remote_gap(gap, tiered_end) && !self.must_be_repaired(gap));
         if let Some(gap) = last_remote {
             self.remove_before_gap(&writer, gap, tiered_end, now_ms)?;
         }
@@ -121,6 +123,14 @@ impl Log {
             .cleaned_to()
             .is_some_and(|cleaned_to| gap.end <= cleaned_to);
         readable_start < tiered_end && !is_compacted
+    }
+
+    /// Returns whether `gap` is damage that the producer state has skipped. Only the repair
+    /// rebuilds that state. Without it, a transaction could stay open forever, or an aborted one
+    /// could be indexed without its first records.
+    fn must_be_repaired(&self, gap: &Range<i64>) -> bool {
+        let damaged_ranges = self.damage.ranges();
+        self.damage.was_skipped() && damaged_ranges.iter().any(|it| it.next_offset == gap.end)
     }
 
     /// Removes the segments before `gap`, if all their records are below `tiered_end`.

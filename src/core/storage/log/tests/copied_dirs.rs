@@ -336,6 +336,23 @@ fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_
 }
 
 #[test]
+fn a_gap_that_the_producer_state_lacks_is_repaired_despite_its_remote_copy() {
+    let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
+    let before_gap = Checkpointed {
+        recovery_point: 1,
+        ..Checkpointed::NOTHING
+    };
+    let log = try_open(Disk::new(dir.path()), &super::tiering::tiered(), before_gap).unwrap();
+
+    log.set_tiered_end(6, log.truncations());
+    log.compare_gaps_with_remote(0).unwrap();
+    assert_eq!(
+        (log.local_start_offset(), damaged_offsets(&log)),
+        (0, vec![(2, 6)])
+    );
+}
+
+#[test]
 fn a_log_start_offset_in_a_gap_does_not_count_as_a_remote_copy() {
     let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
     let known = Checkpointed {
