@@ -218,4 +218,5 @@ def test_health_through_isolated_broker(ctx):
     exit_code, report = ottla("cluster", "health", "--can-stop", 2, "-b", cluster[3].bootstrap)
     assert exit_code, f"the check has passed with outdated metadata: {report}"
     assert "cannot reach" in report
+    assert "lost their majority" not in report
     assert "does not respond" not in report

@@ -2,6 +2,7 @@
 //! metadata log.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
@@ -65,16 +66,25 @@ impl Quorum {
 impl Client {
     /// Returns the state of the quorum from the active controller.
     pub async fn describe_quorum(&self) -> Result<Quorum, ClientError> {
-        let topic = TopicData::default()
-            .with_topic_name(TopicName(text(METADATA_TOPIC)))
-            .with_partitions(vec![PartitionData::default()]);
-        let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-
+        let request = describe_request();
         self.retry(|| async {
             let response = self.controller(&request).await?;
             Ok(quorum(response)?)
         })
         .await
+    }
+
+    /// Like [`Self::describe_quorum`], but with one request to this broker. Its connection is
+    /// closed after `limit`, so that later requests do not wait for the controller.
+    pub async fn describe_quorum_via(
+        &self,
+        broker: i32,
+        limit: Duration,
+    ) -> Result<Quorum, ClientError> {
+        let response = self
+            .broker_within(broker, &describe_request(), limit)
+            .await?;
+        Ok(quorum(response)?)
     }
 
     /// Adds a running controller to the voters.
@@ -131,6 +141,13 @@ impl Client {
         })
         .await
     }
+}
+
+fn describe_request() -> DescribeQuorumRequest {
+    let topic = TopicData::default()
+        .with_topic_name(TopicName(text(METADATA_TOPIC)))
+        .with_partitions(vec![PartitionData::default()]);
+    DescribeQuorumRequest::default().with_topics(vec![topic])
 }
 
 /// Converts the response to a DescribeQuorum request for the only partition of the metadata log.

@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the number of controllers in a broker's configuration, and those that this machine
 /// cannot connect to, as `HOST:PORT` or `ID@HOST:PORT`. There are none if the configuration cannot
-/// be described.
+/// be described, or if one of the brokers reaches an active controller.
 ///
 /// `running` has the brokers that respond. Those that are also controllers are never returned,
 /// because their controller listener may be closed to clients.
@@ -49,7 +49,21 @@ pub async fn unreachable(client: &Client, running: &[i32]) -> (usize, Vec<String
             Some(entry.to_owned())
         });
     let results = join_all(checks).await;
-    (results.len(), results.into_iter().flatten().collect())
+    let count = results.len();
+    let unreachable: Vec<String> = results.into_iter().flatten().collect();
+
+    // Clients often have no route to the controllers, so a failed connection proves no outage. The
+    // broker that got the first request may be the only one that is cut off.
+    if !unreachable.is_empty() && has_active_controller(client, running).await {
+        return (count, Vec::new());
+    }
+    (count, unreachable)
+}
+
+async fn has_active_controller(client: &Client, brokers: &[i32]) -> bool {
+    let describe = |id: &i32| client.describe_quorum_via(*id, TIMEOUT);
+    let responses = join_all(brokers.iter().map(describe)).await;
+    responses.iter().any(Result::is_ok)
 }
 
 async fn accepts_connection(address: &Address) -> bool {
