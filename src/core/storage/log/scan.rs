@@ -38,6 +38,10 @@ const SEARCH_CHUNK_BYTES: usize = 1 << 20;
 /// largest size that it trusts: eight times the default of `max.message.bytes`.
 const SKIPPED_BYTES_MAX: usize = 8 << 20;
 
+/// A batch ends with a zero and starts with the high bytes of its offset. A misplaced batch can
+/// therefore cover this many bytes of the next one without changing them.
+const OVERLAP_BYTES_MAX: u64 = 7;
+
 /// Limits the cost of the search. A producer can fill a record with thousands of fake batch headers
 /// that each claim the rest of the segment, and each costs a checksum of that size. Once the failed
 /// checksums cover this multiple of the segment size, the search ignores candidates above
@@ -156,7 +160,8 @@ impl Scan<'_> {
             position: 0,
             offset: self.segment.base_offset(),
         };
-        let mut chosen = largest_increasing(&valid.runs).into_iter().peekable();
+        let chosen = without_overlaps(largest_increasing(&valid.runs));
+        let mut chosen = chosen.into_iter().peekable();
         while let Some(run) = chosen.next() {
             let next = chosen.peek().copied();
             if self.has_damaged_offset(end, run, next) {
@@ -352,7 +357,11 @@ impl Search<'_> {
         let front = reader.bytes_at(invalid, front_bytes)?;
 
         // If the size of the invalid batch is unknown, the next batch can start at any later byte.
-        let mut from = invalid + 1;
+        // If the previous batch is not confirmed either, it may be misplaced and overlap the next.
+        let mut from = match expected_offset {
+            Some(_) => invalid + 1,
+            None => invalid.saturating_sub(OVERLAP_BYTES_MAX),
+        };
         match AnyBatch::parse(front) {
             // The search does not find messages of magic 0 and 1, because a compressed set may
             // contain them verbatim. Only the position after this message is tried.
@@ -485,6 +494,22 @@ fn largest_increasing(runs: &[Run]) -> Vec<&Run> {
     }
     chosen.reverse();
     chosen
+}
+
+/// Of two runs that share bytes, keeps the larger one.
+fn without_overlaps(runs: Vec<&Run>) -> Vec<&Run> {
+    let mut kept: Vec<&Run> = Vec::with_capacity(runs.len());
+    for run in runs {
+        match kept.last_mut() {
+            Some(last) if run.positions.start < last.positions.end => {
+                if run.size_bytes() > last.size_bytes() {
+                    *last = run;
+                }
+            }
+            _ => kept.push(run),
+        }
+    }
+    kept
 }
 
 /// Returns the size of the damaged or torn batch at the start of `bytes`, unless its header looks

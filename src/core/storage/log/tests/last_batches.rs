@@ -79,6 +79,21 @@ fn a_misplaced_copy_hides_no_intact_batch() {
     assert_eq!(recover(&at_start), (vec![(0, 6)], 13));
 }
 
+/// A batch ends with a zero, and the next one starts with several. A misplaced copy can therefore
+/// end inside a batch without changing it.
+#[test]
+fn a_misplaced_copy_hides_no_batch_that_it_overlaps() {
+    for copy in [pair(3), pair(20)] {
+        let overlapping = &copy[..copy.len() - 1];
+        let bytes = [&pair(0), &[1; 100][..], overlapping, &pair(6), &pair(8)].concat();
+        assert_eq!(recover(&bytes), (vec![(2, 6)], 10));
+    }
+
+    let intact = [pair(0), vec![1; 100], pair(6), pair(8)].concat();
+    let bytes = [&intact, &pair(12)[1..], &[1; 100], &pair(20), &pair(22)].concat();
+    assert_eq!(recover(&bytes), (vec![(2, 6), (10, 20)], 24));
+}
+
 #[test]
 fn a_lowered_offset_does_not_hide_the_batches_after_an_offset_gap() {
     // The batch with offset 6 should have offset 14. The batches before it could be a misplaced
