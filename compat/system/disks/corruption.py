@@ -8,6 +8,7 @@ the check for those that are not known gaps.
 """
 
 import re
+import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 from pathlib import Path
@@ -158,7 +159,7 @@ class Content:
 
             fetch_offset = max(offset, start)
             try:
-                fetched = client.fetch(self.partition, fetch_offset, committed=True, max_bytes=4096)
+                fetched = self._fetch_committed(client, fetch_offset, offset in damaged)
             except Rejected as error:
                 rejected.add(offset)
                 if error.code != CORRUPT_MESSAGE:
@@ -184,6 +185,18 @@ class Content:
             if fetched.batches and fetched.batches[0].offset <= offset:
                 received.add(offset)
         return received, rejected
+
+    def _fetch_committed(self, client, offset, is_damaged):
+        """Repeats the request while its response is empty, as it is during the rebuild of a
+        transaction index.
+        """
+        deadline = time.monotonic() + client.wait_s
+        while True:
+            fetched = client.fetch(self.partition, offset, committed=True, max_bytes=4096)
+            is_pending = not fetched.batches and offset < fetched.last_stable_offset
+            if is_damaged or not is_pending or time.monotonic() > deadline:
+                return fetched
+            time.sleep(0.01)
 
     def _fetch_uncommitted(self, client, offset):
         """Returns a list with only the batch at this offset."""
