@@ -207,7 +207,7 @@ def test_negative_offset(ctx):
 
 
 @pytest.mark.ottla
-@pytest.mark.slow
+@pytest.mark.ci
 def test_health_through_isolated_broker(ctx):
     """The health check names the cause if its broker is cut off from the controller."""
     cluster = ProductionCluster(ctx, 3, is_proxied=True)

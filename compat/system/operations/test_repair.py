@@ -414,6 +414,7 @@ def test_longest_log_has_a_hole(ctx):
     cluster.expect_values("t", ["v0", "v1", "v2", "v4"])
 
 
+@pytest.mark.ci
 def test_retention_has_emptied_a_follower(ctx):
     """The empty log of a broker with a shorter retention ends after that of the last leader. It is
     not elected, because the other replicas would delete their records.
