@@ -203,7 +203,8 @@ impl Stream {
         Ok((TopicPartition::new(self.name.as_str(), partition), offset))
     }
 
-    /// Returns whether the topic was deleted, or has had an unclean election.
+    /// Returns whether the topic was deleted, has had an unclean election, or has assigned the
+    /// offsets of deleted records again.
     fn may_have_lost_records(&self) -> bool {
         observer::inspect(|World { metadata, .. }| {
             (self.may_lose_records.get() && metadata.may_have_lost_records(&self.name))
