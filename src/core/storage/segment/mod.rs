@@ -611,10 +611,13 @@ impl Segment {
             position: range.position,
             offset: offset.min(range.first_offset),
         });
+        // Do not read the batches before the range: the caller has checked only those at `offset`.
+        if first_damage.is_some_and(|range| range.first_offset <= offset) {
+            return Ok(damage_cut);
+        }
 
-        let from_offset = damage_cut.map_or(offset, |cut| cut.offset);
         let size = self.size_bytes();
-        let Some(batch) = self.find(from_offset, size, damaged_ranges, Blocking::Allowed)? else {
+        let Some(batch) = self.find(offset, size, damaged_ranges, Blocking::Allowed)? else {
             return Ok(damage_cut);
         };
 
@@ -627,7 +630,7 @@ impl Segment {
         };
         Ok(Some(Cut {
             position,
-            offset: from_offset.min(batch_offset),
+            offset: offset.min(batch_offset),
         }))
     }
 
@@ -647,18 +650,36 @@ impl Segment {
     /// Rebuilds the [`Tail`] from the batches after the last index entry.
     fn measure_tail(&self, damaged_ranges: &[DamagedRange]) -> Result<()> {
         let mut largest = self.time_index.last()?;
+        match self.raise_by_unindexed_batches(&mut largest, damaged_ranges) {
+            // The file is already truncated, so an error would take the log directory offline. The
+            // rebuild of the indexes finds this new damage, and corrects the timestamp.
+            Err(error) if error.is_damage() => self.report_damaged_index(),
+            raised => raised?,
+        }
+
+        let last_indexed = u64::from(self.offset_index.last()?.position);
+        let mut tail = self.tail.lock();
+        tail.largest = Some(largest);
+        tail.bytes_since_index_entry = self.size_bytes().saturating_sub(last_indexed);
+        tail.first_batch_timestamp = None;
+        Ok(())
+    }
+
+    /// Raises `largest` to the timestamps of the intact batches from the last index entry on.
+    fn raise_by_unindexed_batches(
+        &self,
+        largest: &mut TimestampOffset,
+        damaged_ranges: &[DamagedRange],
+    ) -> Result<()> {
         let file = self.open_log()?;
-        let start = u64::from(self.offset_index.last()?.position);
-        let mut walk = self.walk_headers(&file, start, self.size_bytes(), damaged_ranges);
+        let size = self.size_bytes();
+        let mut walk =
+            self.batches_after(&file, i64::MAX, size, damaged_ranges, Blocking::Allowed)?;
+
         while let Some(positioned) = walk.next_header() {
             let positioned = positioned.map_err(|error| self.walk_failed(error))?;
             largest.raise_to(&positioned.batch);
         }
-
-        let mut tail = self.tail.lock();
-        tail.largest = Some(largest);
-        tail.bytes_since_index_entry = self.size_bytes() - start;
-        tail.first_batch_timestamp = None;
         Ok(())
     }
 }

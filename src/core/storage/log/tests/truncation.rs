@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 
 use campaign_size::campaign_size;
+use proptest::prelude::*;
 
 use super::damage::{mutate, written};
 use super::*;
@@ -86,6 +88,50 @@ fn damage_is_forgotten_with_the_records_around_it() {
                 "{range:?} {wanted}"
             );
         }
+    }
+}
+
+/// Generates the positions of some bytes in a segment of [`written`].
+fn positions() -> impl Strategy<Value = Range<usize>> {
+    (0usize..520, 1usize..300).prop_map(|(start, size)| start..start + size)
+}
+
+/// Overwrites `positions` of a segment with zeros, as far as it has them.
+fn zero(bench: &Bench, base: i64, positions: Range<usize>) {
+    mutate(bench, base, |bytes| {
+        let end = positions.end.min(bytes.len());
+        bytes[positions.start.min(end)..end].fill(0);
+    });
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(200, 2000)))]
+
+    /// The log has found the first damage, but not the second.
+    #[test]
+    fn a_damaged_segment_can_be_truncated_at_any_offset(
+        known in proptest::option::of(positions()),
+        unknown in proptest::option::of(positions()),
+        relative_offset in 0i64..14,
+    ) {
+        let (bench, bases) = written();
+        if let Some(positions) = known {
+            zero(&bench, bases[2], positions);
+            bench.log.recheck_segments_before(i64::MAX).unwrap();
+        }
+        if let Some(positions) = unknown {
+            zero(&bench, bases[2], positions);
+        }
+
+        let wanted = bases[2] + relative_offset;
+        bench.log.truncate_to(wanted).unwrap();
+        let end = bench.log.log_end_offset();
+        prop_assert!((bases[2]..=wanted).contains(&end));
+
+        bench.append(100, &["new"]);
+        bench.log.recheck_segments_before(i64::MAX).unwrap();
+        let found = read_from(&bench.log, end, 300, ReadBound::LogEnd);
+        prop_assert_eq!(found, [(end, "new".to_owned())]);
     }
 }
 
