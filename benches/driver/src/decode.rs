@@ -78,7 +78,7 @@ fn decompress_lz4(frame: &[u8], buffer: &mut [u8]) -> Result<usize> {
         }
 
         let block = blocks.split_off(..block_bytes).context("a short block")?;
-        size_bytes += lz4_flex::decompress_into(block, buffer)?;
+        size_bytes += lz4_flex::block::decompress_into(block, buffer)?;
     }
 }
 
@@ -124,7 +124,7 @@ pub fn clean(options: &CleanOptions) -> Result<()> {
     }
     for (codec, records) in &changed {
         let size_bytes = match codec {
-            Codec::Lz4 => lz4_flex::compress_into(records, &mut buffer)?,
+            Codec::Lz4 => lz4_flex::block::compress_into(records, &mut buffer)?,
             _ => encoder.compress_to_buffer(records, &mut buffer[..])?,
         };
         black_box(size_bytes);

@@ -54,7 +54,7 @@ const EXEMPTION_DIVISOR: u64 = 10;
 const SHEDDING_DIVISOR: u64 = 5;
 
 /// Indexes in [`Model::nodes`].
-pub(crate) type Nodes = SmallVec<[usize; 3]>;
+pub(crate) type Nodes = SmallVec<usize, 3>;
 
 /// An observed cluster, with the planned changes applied.
 pub(crate) struct Model<'a> {

@@ -44,7 +44,7 @@ pub fn encode<'a>(
         out.i32(session.session_id);
     }
 
-    let mut included: SmallVec<[(&PartitionKey, &mut PartitionResult); 4]> = results
+    let mut included: SmallVec<(&PartitionKey, &mut PartitionResult), 4> = results
         .into_iter()
         .filter(|(_, result)| !result.is_unchanged)
         .collect();

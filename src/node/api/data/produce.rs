@@ -120,7 +120,7 @@ pub(super) struct Produce {
     /// Whether a batch has a producer id.
     pub is_idempotent: bool,
 
-    pub partitions: SmallVec<[ProducePartition; 1]>,
+    pub partitions: SmallVec<ProducePartition, 1>,
     /// Only for requests that list a partition several times: the errors of malformed entries, by
     /// the position of the partition in `partitions`. As in Kafka, the response reports such an
     /// error even if another entry of the partition was appended. See `produce_repetitions`.

@@ -87,7 +87,7 @@ impl Produce {
 /// and index, which is cheaper than a map. A collision only causes an unnecessary merge.
 fn may_have_repetitions(entries: &[ProducePartition]) -> bool {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
-    let mut fingerprints = SmallVec::<[u64; 64]>::with_capacity(entries.len());
+    let mut fingerprints = SmallVec::<u64, 64>::with_capacity(entries.len());
 
     for topic in entries.chunk_by(|one, next| one.topic == next.topic) {
         let topic_hash = hasher.hash_one(&topic[0].topic);

@@ -25,7 +25,7 @@ pub struct ProduceRequest {
     pub acks: i16,
     pub timeout_ms: i32,
     /// In request order, grouped by topic. Most requests have a single partition.
-    pub partitions: SmallVec<[PartitionRecords; 1]>,
+    pub partitions: SmallVec<PartitionRecords, 1>,
 }
 
 /// Records for one partition.
@@ -66,7 +66,7 @@ impl Fields<'_> {
     /// Reads a topic, and appends its partitions to `partitions`.
     fn produced_topic(
         &mut self,
-        partitions: &mut SmallVec<[PartitionRecords; 1]>,
+        partitions: &mut SmallVec<PartitionRecords, 1>,
     ) -> Result<(), SchemaError> {
         let topic = self.topic_key(TOPIC_IDS_FROM)?;
         let count = self.bounded_count(partitions.len(), PARTITION_BYTES_MIN)?;
