@@ -20,7 +20,7 @@
 //! The decoder of the library accepts some frames that the Java consumer cannot read.
 //! [`check_frame`] rejects them before they reach the log.
 
-use std::io::{self, BufRead, Cursor, Read};
+use std::io::{self, BufRead, Cursor, Read, Write};
 
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
@@ -31,11 +31,10 @@ const MAGIC: [u8; 4] = [0x04, 0x22, 0x4d, 0x18];
 const DESCRIPTOR_BYTES: usize = 2;
 const CONTENT_SIZE_BYTES: usize = 8;
 const HEADER_CHECKSUM_BYTES: usize = 1;
-/// Size of a block checksum or a content checksum.
+/// Size of a block checksum.
 const CHECKSUM_BYTES: usize = 4;
 
 // The flags of the frame descriptor.
-const CONTENT_CHECKSUM_FLAG: u8 = 0x04;
 const CONTENT_SIZE_FLAG: u8 = 0x08;
 const BLOCK_CHECKSUM_FLAG: u8 = 0x10;
 const INDEPENDENT_BLOCKS_FLAG: u8 = 0x20;
@@ -78,16 +77,7 @@ fn largest_block_bytes(blob: &[u8]) -> Result<usize, &'static str> {
 
     let header_bytes = descriptor_end(flags) + HEADER_CHECKSUM_BYTES;
     let blocks = blob.get(header_bytes..).ok_or(NO_END_MARK)?;
-    let (largest_bytes, after_end_mark) =
-        check_blocks(blocks, flags, plain_block_bytes_max(block_descriptor))?;
-
-    // The decoder usually notices a missing content checksum. It does not if the end mark has the
-    // flag `UNCOMPRESSED`, because it takes such a mark for an empty block.
-    let announces_checksum = flags & CONTENT_CHECKSUM_FLAG != 0;
-    if announces_checksum && after_end_mark.len() < CHECKSUM_BYTES {
-        return Err("the lz4 frame has no content checksum");
-    }
-    Ok(largest_bytes)
+    check_blocks(blocks, flags, plain_block_bytes_max(block_descriptor))
 }
 
 /// Returns the maximum decompressed size of a block, which the frame header declares.
@@ -96,13 +86,8 @@ fn plain_block_bytes_max(block_descriptor: u8) -> usize {
     1 << (8 + 2 * size_code)
 }
 
-/// Checks the blocks of a frame, and returns the size of the largest one and the bytes after the
-/// end mark.
-fn check_blocks(
-    blocks: &[u8],
-    flags: u8,
-    plain_bytes_max: usize,
-) -> Result<(usize, &[u8]), &'static str> {
+/// Checks the blocks of a frame, and returns the size of the largest one.
+fn check_blocks(blocks: &[u8], flags: u8, plain_bytes_max: usize) -> Result<usize, &'static str> {
     let checksum_bytes = if flags & BLOCK_CHECKSUM_FLAG == 0 {
         0
     } else {
@@ -119,7 +104,7 @@ fn check_blocks(
 
         let is_end_mark = block_bytes == 0;
         if is_end_mark {
-            return Ok((largest_bytes, after_size));
+            return Ok(largest_bytes);
         }
 
         let (block, after_block) = after_size
@@ -243,9 +228,11 @@ pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
         .block_mode(BlockMode::Independent);
     let encoder = FrameEncoder::with_frame_info(frame, Vec::new());
 
-    copy_into(from, encoder, BUFFER_BYTES)?
-        .finish()
-        .map_err(io::Error::other)
+    let mut encoder = copy_into(from, encoder, BUFFER_BYTES)?;
+
+    // Without the flush, a frame with one block would get a content size. Kafka's frames have none.
+    encoder.flush()?;
+    encoder.finish().map_err(io::Error::other)
 }
 
 /// Corrects the header checksum of a frame. Clients before Kafka 0.10 wrongly included the LZ4
@@ -308,7 +295,7 @@ mod tests {
                 .content_checksum(true)
                 .content_size(Some(plain_bytes as u64));
             let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
-            io::Write::write_all(&mut encoder, &plain).unwrap();
+            encoder.write_all(&plain).unwrap();
             let mut packed = encoder.finish().unwrap();
 
             let code = header_for_actual_blocks(&packed).map(|header| header[BLOCK_DESCRIPTOR_AT]);
@@ -335,7 +322,8 @@ mod tests {
             let packed = encoder.finish().unwrap();
 
             assert_eq!(check_frame(&packed), Ok(()));
-            assert!((0..packed.len()).all(|len| check_frame(&packed[..len]).is_err()));
+            let blocks_end = packed.len() - if options & 2 != 0 { CHECKSUM_BYTES } else { 0 };
+            assert!((0..blocks_end).all(|len| check_frame(&packed[..len]).is_err()));
         }
     }
 
@@ -353,19 +341,23 @@ mod tests {
         check_frame(&frame).is_ok()
     }
 
+    /// Java takes such a mark for the end of the frame, and liblz4 for an empty block.
     #[test]
-    fn an_end_mark_with_a_flag_needs_the_content_checksum() {
-        let mark = UNCOMPRESSED.to_le_bytes();
-        let mark_and_checksum = [mark, [0; CHECKSUM_BYTES]].concat();
-        let checksum_flags = BASIC_FLAGS | CONTENT_CHECKSUM_FLAG;
+    fn the_decoder_rejects_an_end_mark_with_a_flag() {
+        let mut packed = encode(&mut b"abc".as_slice()).unwrap();
+        *packed.last_chunk_mut().unwrap() = UNCOMPRESSED.to_le_bytes();
+        assert!(io::copy(&mut decoder(&packed), &mut io::sink()).is_err());
+    }
 
-        assert!(is_accepted(BASIC_FLAGS, &[ONE_LITERAL], &mark));
-        assert!(!is_accepted(checksum_flags, &[ONE_LITERAL], &mark));
-        assert!(is_accepted(
-            checksum_flags,
-            &[ONE_LITERAL],
-            &mark_and_checksum
-        ));
+    #[test]
+    fn the_decoder_requires_an_announced_content_checksum() {
+        let frame = FrameInfo::new().content_checksum(true);
+        let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
+        encoder.write_all(b"abc").unwrap();
+        let packed = encoder.finish().unwrap();
+
+        let without_checksum = &packed[..packed.len() - CHECKSUM_BYTES];
+        assert!(io::copy(&mut decoder(without_checksum), &mut io::sink()).is_err());
     }
 
     #[test]
