@@ -342,12 +342,11 @@ struct Search<'a> {
     failed_checksum_bytes: u64,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
     /// Returns the position of the first valid batch after the invalid one at `invalid`. The header
     /// of the invalid batch is trusted only if it has the `expected_offset`.
     fn skip_invalid(&mut self, invalid: u64, expected_offset: Option<i64>) -> Result<Option<u64>> {
-        let file = self.file;
-        let mut reader = BatchIter::one(file, invalid, self.scan.size).tolerating_read_errors();
+        let mut reader = self.reader_at(invalid);
         // `damaged_size` needs the records too, but is called only for a trusted header.
         let front_bytes = if expected_offset.is_some() {
             SKIPPED_BYTES_MAX
@@ -380,11 +379,12 @@ impl Search<'_> {
             _ => {}
         }
 
-        self.try_each_position(&mut reader, from)
+        self.try_each_position(from)
     }
 
     /// Returns the first position from `from` on that has a valid batch of magic 2.
-    fn try_each_position(&mut self, reader: &mut BatchIter<'_>, from: u64) -> Result<Option<u64>> {
+    fn try_each_position(&mut self, from: u64) -> Result<Option<u64>> {
+        let mut reader = self.reader_at(from);
         for start in (from..self.scan.size).step_by(SEARCH_CHUNK_BYTES) {
             // The chunks overlap, so that each header is complete in one of them.
             let chunk = reader.bytes_at(start, SEARCH_CHUNK_BYTES + HEADER_BYTES - 1)?;
@@ -418,8 +418,11 @@ impl Search<'_> {
 
     /// Reads the batch at `position`, and returns whether its checksum is valid.
     fn is_valid_at(&self, position: u64) -> Result<bool> {
-        let mut walk = BatchIter::one(self.file, position, self.scan.size).tolerating_read_errors();
-        Ok(none_if_invalid(walk.next_complete())?.is_some())
+        Ok(none_if_invalid(self.reader_at(position).next_complete())?.is_some())
+    }
+
+    fn reader_at(&self, position: u64) -> BatchIter<'a> {
+        BatchIter::one(self.file, position, self.scan.size).tolerating_read_errors()
     }
 }
 

@@ -56,6 +56,14 @@ fn a_damaged_length_in_a_compacted_log_does_not_hide_the_next_batches() {
     }
 }
 
+#[test]
+fn a_torn_batch_after_earlier_damage_is_truncated() {
+    for torn_bytes in 1..pair(8).len() {
+        let bytes = [&pair(0), &[1; 100][..], &pair(6), &pair(8)[..torn_bytes]].concat();
+        assert_eq!(recover(&bytes), (vec![(2, 6)], 8), "{torn_bytes} bytes");
+    }
+}
+
 /// A copy of later batches has replaced the offsets 2 to 5. It ends with a part of a batch.
 #[test]
 fn a_misplaced_copy_hides_no_intact_batch() {
