@@ -387,12 +387,16 @@ impl Log {
             return Ok(false);
         }
 
-        let missing = segment.next_offset()?..end_offset;
         let mut in_segment = self.damage_in(segment);
         let is_known = in_segment
             .iter()
             .any(|range| range.next_offset == end_offset);
-        if missing.is_empty() || missing.end != gap.end || is_known {
+        if is_known {
+            return Ok(false);
+        }
+
+        let missing = segment.next_offset()?..end_offset;
+        if missing.is_empty() || missing.end != gap.end {
             return Ok(false);
         }
 

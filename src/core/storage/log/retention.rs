@@ -160,16 +160,12 @@ impl Log {
     /// are below the log start offset.
     fn count_without_pending_copy(&self) -> usize {
         let segments = self.segments.load();
-        let log_start = self.log_start_offset();
-        let mut end = self.tiered_end().max(log_start);
+        let mut end = self.tiered_end().max(self.log_start_offset());
 
         // Keep a damaged segment until its repair has rebuilt the producer state. Otherwise, an
         // aborted transaction could be indexed without its first records.
-        let damaged_ranges = self.damage.ranges();
-        if self.damage.was_skipped()
-            && let Some(range) = damaged_ranges.iter().find(|it| it.next_offset > log_start)
-        {
-            end = end.min(range.segment_base);
+        if let Some(base_offset) = self.first_skipped_segment() {
+            end = end.min(base_offset);
         }
 
         index_of(&segments, end)

@@ -101,15 +101,21 @@ impl Log {
 
         let writer = self.lock_writer();
         let tiered_end = self.tiered_end();
+        let (to_repair, to_remove): (Vec<_>, Vec<_>) = gaps
+            .iter()
+            .filter(|gap| self.is_remote_gap(gap, tiered_end))
+            .partition(|gap| self.must_be_repaired(gap));
 
         // Removing the segments before the last such gap also removes the earlier gaps.
-        let last_remote = gaps
-            .iter()
-            .rfind(|gap| self.is_remote_gap(gap, tiered_end) && !self.must_be_repaired(gap));
-        if let Some(gap) = last_remote {
+        if let Some(gap) = to_remove.last() {
             self.remove_before_gap(&writer, gap, tiered_end, now_ms)?;
         }
+        drop(writer);
 
+        // The remote records prove the loss, and readers must not skip them until the repair.
+        for gap in to_repair {
+            self.confirm_gap(gap)?;
+        }
         self.suspect_missing_segments(&gaps);
         self.gaps.clear_uncompared();
         Ok(())
@@ -125,12 +131,33 @@ impl Log {
         readable_start < tiered_end && !is_compacted
     }
 
-    /// Returns whether `gap` is damage that the producer state has skipped. Only the repair
-    /// rebuilds that state. Without it, a transaction could stay open forever, or an aborted one
-    /// could be indexed without its first records.
+    /// Returns whether the producer state may lack the batches of `gap`, or earlier ones. Only the
+    /// repair rebuilds that state. Without it, a transaction could stay open forever, or an aborted
+    /// one could be indexed without its first records.
     fn must_be_repaired(&self, gap: &Range<i64>) -> bool {
+        // Recovery has replayed the unsynced segments, also across their gaps.
+        let replayed_from = self.damage.unsynced_offsets().start;
+        let was_replayed = gap.end > replayed_from.max(self.log_start_offset());
+
+        was_replayed
+            || self
+                .first_skipped_segment()
+                .is_some_and(|base| base < gap.end)
+    }
+
+    /// Returns the base offset of the first segment with damage that the producer state may have
+    /// skipped. Damage below the log start offset does not count.
+    pub(super) fn first_skipped_segment(&self) -> Option<i64> {
+        if !self.damage.was_skipped() {
+            return None;
+        }
+
+        let log_start = self.log_start_offset();
         let damaged_ranges = self.damage.ranges();
-        self.damage.was_skipped() && damaged_ranges.iter().any(|it| it.next_offset == gap.end)
+        let first = damaged_ranges
+            .iter()
+            .find(|it| it.next_offset > log_start)?;
+        Some(first.segment_base)
     }
 
     /// Removes the segments before `gap`, if all their records are below `tiered_end`.

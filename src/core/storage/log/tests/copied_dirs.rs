@@ -299,16 +299,18 @@ fn a_segment_that_is_removed_from_a_running_log_is_damage() {
     }
 }
 
+/// Opens a tiered log whose segments have indexes, after a crash.
+fn reopened_tiered(dir: &Path, recovery_point: i64) -> Arc<Log> {
+    let config = super::tiering::tiered();
+    open(dir, &config, Checkpointed::NOTHING).close().unwrap();
+    open(dir, &config, synced_to(recovery_point))
+}
+
 #[test]
 fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_lacks_it() {
     for tiered_end in [0, 2, 4, 6] {
         let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
-        let log = try_open(
-            Disk::new(dir.path()),
-            &super::tiering::tiered(),
-            Checkpointed::NOTHING,
-        )
-        .unwrap();
+        let log = reopened_tiered(dir.path(), 7);
 
         let read = |offset| {
             log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd))
@@ -337,18 +339,31 @@ fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_
 
 #[test]
 fn a_gap_that_the_producer_state_lacks_is_repaired_despite_its_remote_copy() {
-    let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
-    let before_gap = Checkpointed {
-        recovery_point: 1,
-        ..Checkpointed::NOTHING
-    };
-    let log = try_open(Disk::new(dir.path()), &super::tiering::tiered(), before_gap).unwrap();
+    for recovery_point in [0, 1] {
+        let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
+        let log = reopened_tiered(dir.path(), recovery_point);
 
-    log.set_tiered_end(6, log.truncations());
+        log.set_tiered_end(6, log.truncations());
+        log.compare_gaps_with_remote(0).unwrap();
+        assert_eq!(
+            (log.local_start_offset(), damaged_offsets(&log)),
+            (0, vec![(2, 6)])
+        );
+        assert!(log.damage.was_skipped());
+    }
+}
+
+#[test]
+fn a_later_gap_does_not_remove_the_damage_that_the_producer_state_lacks() {
+    let dir = directory(&[(0, &[0, 1]), (6, &[6]), (9, &[9])]);
+    let log = reopened_tiered(dir.path(), 10);
+    assert!(log.confirm_gap(&(2..6)).unwrap());
+
+    log.set_tiered_end(9, log.truncations());
     log.compare_gaps_with_remote(0).unwrap();
     assert_eq!(
         (log.local_start_offset(), damaged_offsets(&log)),
-        (0, vec![(2, 6)])
+        (0, vec![(2, 6), (7, 9)])
     );
 }
 
