@@ -272,7 +272,7 @@ impl Log {
 
     /// Makes later lookups check the index entries of the segment that contains `offset`. Returns
     /// whether they have trusted the entries until now.
-    fn distrust_index_at(&self, offset: i64) -> bool {
+    pub(super) fn distrust_index_at(&self, offset: i64) -> bool {
         let segments = self.segments.load();
         match segments.get(index_of(&segments, offset)) {
             Some(segment) => segment.integrity().distrust_index(),

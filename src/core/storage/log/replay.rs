@@ -192,20 +192,20 @@ fn replay_rest(
     damaged_ranges: &[DamagedRange],
     producers: &mut ProducerState,
 ) -> Result<()> {
+    // The lookup skips the damage before the first intact batch, so the replay would not notice it.
     let from = producers.end_offset();
+    producers.has_skipped_damage |= damaged_ranges.iter().any(|range| {
+        range.segment_base == segment.base_offset()
+            && range.first_offset < until
+            && range.next_offset > from
+    });
+
     let Some(first) = segment.find(from, size, damaged_ranges, Blocking::Allowed)? else {
         return Ok(());
     };
-
-    // A replay of the whole segment must also notice the damage before its first intact batch.
-    let start = if from > segment.base_offset() {
-        first.position
-    } else {
-        0
-    };
     replay_around(
         segment,
-        start..size,
+        first.position..size,
         until,
         damaged_ranges,
         producers,

@@ -78,6 +78,8 @@ impl Log {
     /// offsets of its batches. Blocks.
     fn check_before_truncation(&self, offset: i64) -> Result<()> {
         self.replace_missing_files()?;
+        // A wrong index entry could make the truncation leave diverged batches in the file.
+        self.distrust_index_at(offset);
 
         let check = || {
             self.check_segments(offset..offset + 1)?;

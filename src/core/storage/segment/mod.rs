@@ -280,13 +280,13 @@ impl Segment {
         let must_restore_tail = self.size_bytes() > start;
         self.cut_at(start)?;
         if self.offset_index.is_open() {
-            self.offset_index.truncate_to(first_offset)?;
+            self.clear_indexes_if_damaged(self.offset_index.truncate_to(first_offset))?;
         }
         if self.time_index.is_open() {
-            self.time_index.truncate_to(first_offset)?;
+            self.clear_indexes_if_damaged(self.time_index.truncate_to(first_offset))?;
         }
         if self.txn_index.file().is_open() {
-            self.txn_index.truncate_to(first_offset)?;
+            self.truncate_txn_index(first_offset)?;
         }
 
         if must_restore_tail {
@@ -586,17 +586,37 @@ impl Segment {
             return Ok(offset);
         };
 
-        self.offset_index.truncate_to(cut.offset)?;
-        self.time_index.truncate_to(cut.offset)?;
-        // A damaged transaction index must not fail the truncation. It is rebuilt later.
-        match self.txn_index.truncate_to(cut.offset) {
-            Err(error) if error.is_damage() => self.reject_txn_index(),
-            truncated => truncated?,
-        }
+        self.clear_indexes_if_damaged(self.offset_index.truncate_to(cut.offset))?;
+        self.clear_indexes_if_damaged(self.time_index.truncate_to(cut.offset))?;
+        self.truncate_txn_index(cut.offset)?;
 
         self.cut_at(cut.position)?;
         self.measure_tail(damaged_ranges)?;
         Ok(cut.offset)
+    }
+
+    /// Passes on the result of truncating the offset index or the time index. If that has found
+    /// damage, empties the indexes instead, and requests new ones.
+    fn clear_indexes_if_damaged(&self, truncated: Result<()>) -> Result<()> {
+        if !truncated.as_ref().is_err_and(StorageError::is_damage) {
+            return truncated;
+        }
+
+        // The maximum timestamp is read from the last entry of the offset index on. Without the
+        // time index, it must be read from the start.
+        self.offset_index.clear()?;
+        self.time_index.clear()?;
+        self.report_damaged_index();
+        Ok(())
+    }
+
+    /// A damaged transaction index does not fail the truncation. It is rebuilt later.
+    fn truncate_txn_index(&self, offset: i64) -> Result<()> {
+        match self.txn_index.truncate_to(offset) {
+            Err(error) if error.is_damage() => self.reject_txn_index(),
+            truncated => truncated?,
+        }
+        Ok(())
     }
 
     /// Returns where a truncation to `offset` cuts the segment. Batches and damaged ranges are

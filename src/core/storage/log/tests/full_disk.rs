@@ -2,8 +2,10 @@
 
 use nix::errno::Errno;
 
+use super::transactions::{data, end};
 use super::*;
 use crate::AppendError;
+use crate::batch::control::EndTxn;
 use crate::disk::DiskOp;
 
 /// A log with many segments and leader epochs on a disk that is now full. Names and empty files can
@@ -88,6 +90,24 @@ fn batches_behind_a_failed_write_get_a_storage_error_instead_of_a_sequence_error
         append(7, 60_000),
         Err(AppendError::OutOfOrderSequence(_))
     ));
+}
+
+#[test]
+fn a_failed_write_beside_a_damaged_transaction_index_leaves_the_directory_online() {
+    let disk = Arc::new(Exhausted::default());
+    let bench = Bench::with_faults(LogConfig::default(), disk.clone());
+    data(&bench, 2, 0, 0, &["aborted"], true).unwrap();
+    end(&bench, 2, 1, EndTxn::Abort);
+    change_file(&bench.file(&format!("{:020}.txnindex", 0)), |bytes| {
+        bytes[0] ^= 1
+    });
+
+    disk.set(DiskOp::Write, Errno::ENOSPC);
+    assert!(produce(&bench.log, batch_of(0, &["refused"]), 0).is_err());
+
+    disk.clear();
+    bench.append(0, &["accepted"]);
+    assert_eq!(bench.log.segments_to_repair().len(), 1);
 }
 
 #[test]

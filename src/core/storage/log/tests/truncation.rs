@@ -135,6 +135,66 @@ proptest! {
     }
 }
 
+#[test]
+fn a_producer_state_that_lacks_the_last_remaining_batches_is_outdated() {
+    for has_snapshot in [false, true] {
+        let mut bench = Bench::new(LogConfig::default());
+        let mut position = 0;
+        if has_snapshot {
+            bench.append(0, &["before the snapshot"]);
+            position = bench.log.segments()[0].size_bytes() as usize;
+            bench.restart_cleanly();
+        }
+
+        bench.append(0, &["damaged"]);
+        if has_snapshot {
+            bench.append(0, &["intact"]);
+        }
+        let end = bench.log.log_end_offset();
+        bench.append(0, &["truncated"]);
+        mutate(&bench, 0, |bytes| bytes[position + 70] ^= 1);
+
+        bench.log.truncate_to(end).unwrap();
+        assert_eq!(bench.log.damaged_ranges().len(), 1);
+        assert!(bench.log.damage.was_skipped(), "{has_snapshot}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(campaign_size(200, 2000)))]
+
+    /// One byte of an index of the active segment changes, or the file ends there.
+    #[test]
+    fn a_damaged_index_does_not_affect_a_truncation(
+        suffix in prop_oneof![Just("index"), Just("timeindex")],
+        position in any::<prop::sample::Index>(),
+        new_byte in proptest::option::of(0u8..40),
+        offset in 0i64..40,
+    ) {
+        let bench = Bench::new(LogConfig { segment_bytes: 1 << 20, ..small() });
+        for timestamp in 0..40 {
+            bench.append(timestamp, &["x".repeat(100).as_str()]);
+        }
+        let mut expected = read_from(&bench.log, 0, 300, ReadBound::LogEnd);
+
+        change_file(&bench.file(&format!("{:020}.{suffix}", 0)), |bytes| {
+            let position = position.index(bytes.len());
+            match new_byte {
+                Some(byte) => bytes[position] = byte,
+                None => bytes.truncate(position),
+            }
+        });
+        bench.log.truncate_to(offset).unwrap();
+        bench.append(100, &["new"]);
+
+        expected.truncate(offset as usize);
+        expected.push((offset, "new".to_owned()));
+        let file = std::fs::read(bench.file(&format!("{:020}.log", 0))).unwrap();
+        prop_assert_eq!(&records_in(&file), &expected);
+        prop_assert_eq!(read_from(&bench.log, 0, 300, ReadBound::LogEnd), expected);
+    }
+}
+
 /// Simulates a follower whose leader changes repeatedly: appends batches and truncates. Returns the
 /// last value accepted at each offset.
 fn follow(log: &Log) -> BTreeMap<i64, String> {
