@@ -8,9 +8,10 @@ import time
 import pytest
 
 from compat.lib import text_batches
-from compat.lib.cluster.requests import ottla, stays
+from compat.lib.cluster.requests import TransactionalProducer, ottla, stays
 from compat.lib.harness import eventually, expect, expect_eq
 from compat.system.tiered.tiered import (
+    LATEST,
     LATEST_TIERED,
     TIERED,
     expect_values,
@@ -262,6 +263,45 @@ def test_copy_brings_back_old_segments(ctx):
         if not (node.replica_dir("t") / file.name).exists():
             shutil.copy2(file, node.replica_dir("t"))
     node.start()
+    expect_values(cluster, "t", values)
+    eventually(lambda: health(cluster)[0] == 0, "the cluster is healthy")
+
+
+def test_transaction_ends_in_a_gap_that_recovery_replays(ctx):
+    """Without a recovery point, the producer state is rebuilt from the local segments. The gap has
+    the commit marker, so it is fetched from the store.
+    """
+    cluster = tiered_cluster(ctx)
+    node, first_pass = cluster[1], ctx.work_dir / "first-pass"
+    cluster.create("t", [1], **DELAYED)
+    producer = TransactionalProducer(cluster)
+    producer.write("t", "committed")
+    shutil.copytree(node.replica_dir("t"), first_pass)
+    producer.end(True)
+    eventually(lambda: offset(cluster, "t", LATEST) == 2, "the marker is written")
+
+    values = ["committed", *write_local_segments(cluster)]
+    copy_all(cluster)
+    cluster.alter("t", **DELAYED)
+    values += write_local_segments(cluster, 1)
+
+    node.kill9()
+    directory = node.replica_dir("t")
+    for file in first_pass.glob("*.log"):
+        shutil.copy2(file, directory)
+    for file in [*directory.glob("*.snapshot"), *directory.parent.glob("recovery-point-*")]:
+        file.unlink()
+
+    # The node compares its transactions with their coordinator before the repair can succeed.
+    unavailable = cluster.root.rename(ctx.work_dir / "unavailable")
+    node.start()
+    shutil.copytree(unavailable, cluster.root, dirs_exist_ok=True)
+
+    end = offset(cluster, "t", LATEST)
+    eventually(
+        lambda: node.fetch("t", end, IsolationLevel=1)["LastStableOffset"] == end,
+        "the transaction has ended",
+    )
     expect_values(cluster, "t", values)
     eventually(lambda: health(cluster)[0] == 0, "the cluster is healthy")
 

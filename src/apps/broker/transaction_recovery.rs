@@ -196,8 +196,8 @@ async fn reconcile(
 /// Aborts the `recovered` transactions that are open in a partition, but not for their coordinator.
 /// `transactions` has the state of the coordinators by producer id.
 ///
-/// Fails with CONCURRENT_TRANSACTIONS while a coordinator is still completing one of them, so that
-/// the caller checks again.
+/// Fails with CONCURRENT_TRANSACTIONS while a coordinator is still completing one of them, or while
+/// a repair may restore its marker, so that the caller checks again.
 async fn abort_hanging_transactions(
     node: &Node,
     recovered: &[(TopicPartition, ProducerSummary)],
@@ -208,6 +208,11 @@ async fn abort_hanging_transactions(
             is_same_transaction(old_producer, producer) && old_partition == partition
         })
     };
+
+    // These offsets are read first, because a repair corrects the producers before it ends.
+    let unrepaired_ends: HashMap<TopicPartition, i64> = (node.replicas.all().iter())
+        .filter_map(|partition| Some((partition.name().clone(), partition.log().unrepaired_end()?)))
+        .collect();
 
     // Read the current state of the partitions, because a coordinator may have ended some of the
     // `recovered` transactions in the meantime.
@@ -235,7 +240,16 @@ async fn abort_hanging_transactions(
                 {
                     node.transactions.fence(&txn.transactional_id).await?;
                 }
-                abort(node, partition, producer).await?;
+
+                // The transaction only looks open if its commit marker is in a damaged range.
+                let may_have_marker = unrepaired_ends
+                    .get(&partition)
+                    .is_some_and(|end| *end > producer.current_txn_start_offset);
+                if may_have_marker {
+                    must_check_again = true;
+                } else {
+                    abort(node, partition, producer).await?;
+                }
             }
         }
     }

@@ -411,6 +411,18 @@ impl Log {
         Ok(true)
     }
 
+    /// Returns the offset after the last batches that the producer state may lack, and that the
+    /// repair may still restore. A transaction that starts before it may have a marker there.
+    pub fn unrepaired_end(&self) -> Option<i64> {
+        // A gap passes through these states in this order, so a concurrent change cannot hide it.
+        let uncompared_end = self.gaps.uncompared().last().map(|gap| gap.end);
+        let suspected_end = self.gaps.suspected().last().map(|gap| gap.end);
+        let damaged_end = self.damage.ranges().last().map(|range| range.next_offset);
+
+        let skipped_end = damaged_end.filter(|_| self.damage.was_skipped());
+        uncompared_end.max(suspected_end).max(skipped_end)
+    }
+
     /// Returns the gaps that [`Log::suspect_offset_gap`] has received, in ascending order.
     pub fn suspected_gaps(&self) -> Vec<Range<i64>> {
         self.gaps.suspected()
