@@ -295,9 +295,11 @@ def test_transaction_ends_in_a_gap_that_recovery_replays(ctx):
     # The node compares its transactions with their coordinator before the repair can succeed.
     unavailable = cluster.root.rename(ctx.work_dir / "unavailable")
     node.start()
-    shutil.copytree(unavailable, cluster.root, dirs_exist_ok=True)
-
     end = offset(cluster, "t", LATEST)
+    expect(not node.fetch("t", 0, IsolationLevel=1)["Records"], "the outcome is still unknown")
+    shutil.rmtree(cluster.root, ignore_errors=True)
+    unavailable.rename(cluster.root)
+
     eventually(
         lambda: node.fetch("t", end, IsolationLevel=1)["LastStableOffset"] == end,
         "the transaction has ended",

@@ -197,7 +197,7 @@ async fn reconcile(
 /// `transactions` has the state of the coordinators by producer id.
 ///
 /// Fails with CONCURRENT_TRANSACTIONS while a coordinator is still completing one of them, or while
-/// a repair may restore its marker, so that the caller checks again.
+/// its marker may be in a gap that is not examined yet, so that the caller checks again.
 async fn abort_hanging_transactions(
     node: &Node,
     recovered: &[(TopicPartition, ProducerSummary)],
@@ -208,11 +208,6 @@ async fn abort_hanging_transactions(
             is_same_transaction(old_producer, producer) && old_partition == partition
         })
     };
-
-    // These offsets are read first, because a repair corrects the producers before it ends.
-    let unrepaired_ends: HashMap<TopicPartition, i64> = (node.replicas.all().iter())
-        .filter_map(|partition| Some((partition.name().clone(), partition.log().unrepaired_end()?)))
-        .collect();
 
     // Read the current state of the partitions, because a coordinator may have ended some of the
     // `recovered` transactions in the meantime.
@@ -241,14 +236,10 @@ async fn abort_hanging_transactions(
                     node.transactions.fence(&txn.transactional_id).await?;
                 }
 
-                // The transaction only looks open if its commit marker is in a damaged range.
-                let may_have_marker = unrepaired_ends
-                    .get(&partition)
-                    .is_some_and(|end| *end > producer.current_txn_start_offset);
-                if may_have_marker {
-                    must_check_again = true;
-                } else {
+                if prepare_abort(node, &partition, &producer).await {
                     abort(node, partition, producer).await?;
+                } else {
+                    must_check_again = true;
                 }
             }
         }
@@ -349,6 +340,20 @@ async fn transactional_producers(node: &Node) -> Producers {
         }
     }
     transactional
+}
+
+/// Returns whether the open transaction of `producer` may be aborted now: see
+/// [`Log::prepare_abort`](ottla_storage::Log::prepare_abort).
+async fn prepare_abort(node: &Node, name: &TopicPartition, producer: &ProducerSummary) -> bool {
+    let partitions = node.replicas.all();
+    let Some(partition) = partitions.iter().find(|partition| partition.name() == name) else {
+        return false;
+    };
+
+    let log = partition.log();
+    let first_offset = producer.current_txn_start_offset;
+    let prepared = spawn_blocking(move || log.prepare_abort(first_offset));
+    prepared.await.unwrap_or(false)
 }
 
 /// Writes an abort marker for the open transaction of `producer` to the partition.

@@ -411,16 +411,26 @@ impl Log {
         Ok(true)
     }
 
-    /// Returns the offset after the last batches that the producer state may lack, and that the
-    /// repair may still restore. A transaction that starts before it may have a marker there.
-    pub fn unrepaired_end(&self) -> Option<i64> {
-        // A gap passes through these states in this order, so a concurrent change cannot hide it.
-        let uncompared_end = self.gaps.uncompared().last().map(|gap| gap.end);
-        let suspected_end = self.gaps.suspected().last().map(|gap| gap.end);
-        let damaged_end = self.damage.ranges().last().map(|range| range.next_offset);
+    /// Prepares the abort of the transaction that seems to be open since `first_offset`. Returns
+    /// false if a gap after that offset is not examined yet. Blocks.
+    ///
+    /// The transaction may have a commit marker in a damaged range. Consumers with `read_committed`
+    /// then wait at its start until the repair has restored the marker, and corrected the index of
+    /// aborted transactions.
+    pub fn prepare_abort(&self, first_offset: i64) -> bool {
+        // A gap is uncompared, then suspected, then damage, so this order cannot miss it.
+        let gaps = [self.gaps.uncompared(), self.gaps.suspected()].concat();
 
-        let skipped_end = damaged_end.filter(|_| self.damage.was_skipped());
-        uncompared_end.max(suspected_end).max(skipped_end)
+        let _writer = self.lock_writer();
+        if self.damage.was_skipped() {
+            let mut ranges = self.damage.ranges().to_vec();
+            for range in ranges.iter_mut().filter(|it| it.next_offset > first_offset) {
+                range.first_undecided_offset = range.first_undecided_offset.min(first_offset);
+            }
+            self.set_damaged_ranges(ranges);
+        }
+
+        gaps.iter().all(|gap| gap.end <= first_offset)
     }
 
     /// Returns the gaps that [`Log::suspect_offset_gap`] has received, in ascending order.

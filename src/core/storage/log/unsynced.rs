@@ -250,6 +250,9 @@ impl Log {
                 "aborting a transaction whose end is lost"
             );
 
+            // This runs before the gaps can be examined, so the abort does not wait for that.
+            self.prepare_abort(producer.current_txn_start_offset);
+
             // The coordinator epoch is -1 if the partition has no marker of this producer yet.
             let marker = end_txn_marker(
                 EndTxn::Abort,
