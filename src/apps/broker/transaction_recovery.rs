@@ -345,8 +345,7 @@ async fn transactional_producers(node: &Node) -> Producers {
 /// Returns whether the open transaction of `producer` may be aborted now: see
 /// [`Log::prepare_abort`](ottla_storage::Log::prepare_abort).
 async fn prepare_abort(node: &Node, name: &TopicPartition, producer: &ProducerSummary) -> bool {
-    let partitions = node.replicas.all();
-    let Some(partition) = partitions.iter().find(|partition| partition.name() == name) else {
+    let Some(partition) = node.replicas.by_name(&name.topic, name.partition) else {
         return false;
     };
 

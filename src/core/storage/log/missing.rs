@@ -418,7 +418,8 @@ impl Log {
     /// then wait at its start until the repair has restored the marker, and corrected the index of
     /// aborted transactions.
     pub fn prepare_abort(&self, first_offset: i64) -> bool {
-        // A gap is uncompared, then suspected, then damage, so this order cannot miss it.
+        // Another thread can turn an uncompared gap into a suspected one, and that into a damaged
+        // range. Reading the three in this order finds it in at least one of them.
         let gaps = [self.gaps.uncompared(), self.gaps.suspected()].concat();
 
         let _writer = self.lock_writer();
