@@ -308,6 +308,34 @@ def test_transaction_ends_in_a_gap_that_recovery_replays(ctx):
     eventually(lambda: health(cluster)[0] == 0, "the cluster is healthy")
 
 
+def test_replayed_gap_that_the_store_has_too(ctx):
+    """The gap looks like a loss, and needs an operator."""
+    cluster = tiered_cluster(ctx)
+    node, first_pass = cluster[1], ctx.work_dir / "first-pass"
+    cluster.create("t", [1], **DELAYED)
+    values = write_local_segments(cluster)
+    restart_without(cluster, {1: [1]})
+    del values[1]
+    expect_values(cluster, "t", values)
+    shutil.copytree(node.replica_dir("t"), first_pass)
+    copy_all(cluster)
+    cluster.alter("t", **DELAYED)
+
+    node.stop()
+    directory = node.replica_dir("t")
+    for file in first_pass.glob("*.log"):
+        shutil.copy2(file, directory)
+    for file in directory.glob("*.snapshot"):
+        file.unlink()
+    node.start()
+
+    eventually(lambda: "--accept-loss" in health(cluster)[1], "the health check names the command")
+    code, output = ottla("repair", "t", "--accept-loss", "--yes", "-b", node.bootstrap)
+    expect_eq(code, 0, output)
+    eventually(lambda: health(cluster)[0] == 0, "the cluster is healthy")
+    expect_values(cluster, "t", values)
+
+
 def test_only_replica_is_lost(ctx):
     """The partition starts again at offset 0, as in Apache Kafka. The health check names the
     command that recovers the remote records.

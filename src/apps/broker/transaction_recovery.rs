@@ -196,8 +196,8 @@ async fn reconcile(
 /// Aborts the `recovered` transactions that are open in a partition, but not for their coordinator.
 /// `transactions` has the state of the coordinators by producer id.
 ///
-/// Fails with CONCURRENT_TRANSACTIONS while a coordinator is still completing one of them, or while
-/// its marker may be in a gap that is not examined yet, so that the caller checks again.
+/// Fails with CONCURRENT_TRANSACTIONS while a coordinator is still completing one of them, so that
+/// the caller checks again.
 async fn abort_hanging_transactions(
     node: &Node,
     recovered: &[(TopicPartition, ProducerSummary)],
@@ -235,12 +235,7 @@ async fn abort_hanging_transactions(
                 {
                     node.transactions.fence(&txn.transactional_id).await?;
                 }
-
-                if prepare_abort(node, &partition, &producer).await {
-                    abort(node, partition, producer).await?;
-                } else {
-                    must_check_again = true;
-                }
+                abort(node, partition, producer).await?;
             }
         }
     }
@@ -340,19 +335,6 @@ async fn transactional_producers(node: &Node) -> Producers {
         }
     }
     transactional
-}
-
-/// Returns whether the open transaction of `producer` may be aborted now: see
-/// [`Log::prepare_abort`](ottla_storage::Log::prepare_abort).
-async fn prepare_abort(node: &Node, name: &TopicPartition, producer: &ProducerSummary) -> bool {
-    let Some(partition) = node.replicas.by_name(&name.topic, name.partition) else {
-        return false;
-    };
-
-    let log = partition.log();
-    let first_offset = producer.current_txn_start_offset;
-    let prepared = spawn_blocking(move || log.prepare_abort(first_offset));
-    prepared.await.unwrap_or(false)
 }
 
 /// Writes an abort marker for the open transaction of `producer` to the partition.

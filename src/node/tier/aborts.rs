@@ -238,8 +238,14 @@ fn skip_ranges(ranges: &[Range<i64>], offset: i64) -> i64 {
 /// Returns the aborted transactions that start before `upper`, and whose markers are in the local
 /// log from `offset` on. Returns `None` if local retention has deleted that offset in the meantime.
 ///
-/// Fails if a damaged range may hide the abort marker of such a transaction.
+/// Fails if a damaged range or an offset gap may hide the marker of such a transaction.
 async fn local_abort_index(log: &Arc<Log>, offset: i64, upper: i64) -> Result<Option<AbortIndex>> {
+    if log.precedes_uncompared_gap(offset) {
+        return Err(TierError::Metadata(
+            "an offset gap of the local log is not compared with the remote segments yet".into(),
+        ));
+    }
+
     let is_undecided = log
         .damaged_ranges()
         .iter()

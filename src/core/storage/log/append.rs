@@ -341,6 +341,12 @@ impl Log {
         let start_position = segment.size_bytes();
         // An abort marker also needs an entry in the transaction index.
         let aborted = writer.producers().aborted_by(first, marker);
+        if let Some(txn) = &aborted
+            && self.damage.was_skipped()
+        {
+            self.distrust_abort(txn);
+        }
+
         let batches = headers.iter().copied().map(AnyBatch::Current);
         let written = segment
             .append(parts, batches, limits)

@@ -1,13 +1,15 @@
 //! The file `damaged-segments`, which passes the known damage of a log on to the next start.
 //!
 //! A segment that the file lists is *marked*: recovery scans it even after a clean shutdown. The
-//! file exists only while the log has damage, and has four kinds of lines:
+//! file exists only while the log has damage, or a gap that may become damage. It has five kinds
+//! of lines:
 //!
 //! ```text
 //! 20                          the segment with base offset 20 is damaged
 //! incomplete-producer-state   the producer state was built without the damaged batches
 //! size=20:4096                that segment is closed, and has 4096 bytes
 //! unsynced=20..25             these damaged offsets were not synced before a crash
+//! replayed-from=10            the producer state was rebuilt from there, across an uncompared gap
 //! ```
 
 #![deny(clippy::indexing_slicing)]
@@ -33,6 +35,9 @@ const UNSYNCED_PREFIX: &str = "unsynced=";
 /// Start of the lines of that file with the base offset and the size of a closed segment, such as
 /// `size=20:4096`.
 const SIZE_PREFIX: &str = "size=";
+/// Start of the line of that file with the offset from which the producer state was rebuilt, such
+/// as `replayed-from=10`.
+const REPLAYED_PREFIX: &str = "replayed-from=";
 
 /// Contents of the file that [`Log::mark_damaged_segments`] writes.
 #[derive(Default)]
@@ -45,6 +50,9 @@ pub(super) struct MarkedDamage {
     /// Damaged offsets that were not synced before a crash, so that a power failure can explain
     /// them.
     pub unsynced: Vec<Range<i64>>,
+    /// The offset from which the producer state was rebuilt, if it lacks the batches of a gap that
+    /// was not compared with remote storage yet.
+    pub replayed_from: Option<i64>,
 }
 
 impl Log {
@@ -96,6 +104,9 @@ impl Log {
         for Range { start, end } in self.damage.remaining_unsynced() {
             lines.push(format!("{UNSYNCED_PREFIX}{start}..{end}\n"));
         }
+        if self.gaps.has_replayed_uncompared() {
+            lines.push(format!("{REPLAYED_PREFIX}{}\n", self.gaps.replayed_from()));
+        }
         lines
     }
 }
@@ -114,6 +125,8 @@ pub(super) fn marked_damage(partition_dir: &PartitionDir) -> Result<MarkedDamage
             marked.segments.insert(base);
         } else if let Some(offsets) = parse_unsynced(line) {
             marked.unsynced.push(offsets);
+        } else if let Some(Ok(offset)) = line.strip_prefix(REPLAYED_PREFIX).map(str::parse) {
+            marked.replayed_from = Some(offset);
         } else if let Some((base, marked_bytes)) = parse_size(line) {
             // Apache Kafka may have run in the meantime and replaced the segment, without updating
             // this list. Another size shows that. The new segment must not stay marked, or recovery

@@ -34,6 +34,7 @@ use crate::error::{Result, StorageError};
 use crate::names::FileKind;
 use crate::reads::Blocking;
 use crate::segment::{Segment, index_of};
+use crate::txn_index::AbortedTxn;
 
 /// Maximum number of bytes that are read at a time.
 const CHUNK_BYTES_MAX: u64 = 256 << 10;
@@ -366,6 +367,39 @@ impl Log {
         if self.damage.record_skipped() {
             self.try_mark_damaged_segments();
         }
+    }
+
+    /// Makes `read_committed` consumers wait at the start of `txn` until the damage inside it is
+    /// repaired. Requires the lock of the log.
+    ///
+    /// For a producer state that lacks the damaged batches, a transaction that was committed among
+    /// them is still open. The next abort of its producer then covers the committed records.
+    #[cold]
+    pub(super) fn distrust_abort(&self, txn: &AbortedTxn) {
+        let mut damaged_ranges = self.damage.ranges().to_vec();
+        for range in &mut damaged_ranges {
+            if txn.first_offset < range.next_offset && range.next_offset <= txn.last_offset {
+                range.first_undecided_offset = range.first_undecided_offset.min(txn.first_offset);
+            }
+        }
+        self.damage.replace_ranges(damaged_ranges);
+    }
+
+    /// Calls [`Self::distrust_abort`] for the aborts that an earlier process has indexed without
+    /// the damaged batches. Blocks.
+    pub(super) fn distrust_indexed_aborts(&self) -> Result<()> {
+        let _writer = self.lock_writer();
+        for range in self.damaged_ranges().iter() {
+            let spanning = match self.aborted_entries(range.first_offset, range.first_offset) {
+                Err(error) if error.is_transient() => return Err(error),
+                // Reads fail at a damaged index.
+                intact_or_damaged => intact_or_damaged.unwrap_or_default(),
+            };
+            for txn in &spanning {
+                self.distrust_abort(txn);
+            }
+        }
+        Ok(())
     }
 
     /// Publishes the damaged ranges, and requests their repair. Requires the lock of the log.

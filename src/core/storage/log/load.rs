@@ -169,9 +169,19 @@ impl UnrecoveredLog {
             log.rebuild_epochs(&checkpointed_epochs)?;
         }
 
+        if let Some(offset) = marked.replayed_from {
+            log.gaps.record_replay_from(offset);
+        }
         log.record_gaps_between_segments(gaps)?;
+
+        // This changes the damaged ranges, of which the next step stores copies.
+        if marked.has_skipped_damage {
+            log.distrust_indexed_aborts()?;
+        }
         log.record_damage_at_start(&marked.unsynced);
-        if !log.damaged_ranges().is_empty() || !marked.segments.is_empty() {
+
+        let was_marked = !marked.segments.is_empty() || marked.replayed_from.is_some();
+        if was_marked || !log.damaged_ranges().is_empty() || log.gaps.has_replayed_uncompared() {
             log.try_mark_damaged_segments();
         }
 

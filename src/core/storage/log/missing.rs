@@ -400,8 +400,12 @@ impl Log {
             return Ok(false);
         }
 
-        // The range has offsets but no bytes, and lies at the end of the file.
-        in_segment.push(damaged(segment, size..size, missing));
+        // The range has offsets but no bytes, and lies at the end of the file. It may have had the
+        // marker of any earlier transaction.
+        in_segment.push(DamagedRange {
+            first_undecided_offset: self.log_start_offset().min(missing.start),
+            ..damaged(segment, size..size, missing)
+        });
         let mut damaged_ranges = self.damage.ranges().to_vec();
         merge(&mut damaged_ranges, segment, in_segment);
         self.set_damaged_ranges(damaged_ranges);
@@ -409,29 +413,6 @@ impl Log {
         // Startup may have built the producer state across the gap.
         self.record_skipped_damage();
         Ok(true)
-    }
-
-    /// Prepares the abort of the transaction that seems to be open since `first_offset`. Returns
-    /// false if a gap after that offset is not examined yet. Blocks.
-    ///
-    /// The transaction may have a commit marker in a damaged range. Consumers with `read_committed`
-    /// then wait at its start until the repair has restored the marker, and corrected the index of
-    /// aborted transactions.
-    pub fn prepare_abort(&self, first_offset: i64) -> bool {
-        // Another thread can turn an uncompared gap into a suspected one, and that into a damaged
-        // range. Reading the three in this order finds it in at least one of them.
-        let gaps = [self.gaps.uncompared(), self.gaps.suspected()].concat();
-
-        let _writer = self.lock_writer();
-        if self.damage.was_skipped() {
-            let mut ranges = self.damage.ranges().to_vec();
-            for range in ranges.iter_mut().filter(|it| it.next_offset > first_offset) {
-                range.first_undecided_offset = range.first_undecided_offset.min(first_offset);
-            }
-            self.set_damaged_ranges(ranges);
-        }
-
-        gaps.iter().all(|gap| gap.end <= first_offset)
     }
 
     /// Returns the gaps that [`Log::suspect_offset_gap`] has received, in ascending order.

@@ -139,8 +139,13 @@ impl Log {
             self.write_producer_snapshot(base, producers)
         })?;
         // The writer needs the offset of the newest snapshot to tell whether another one is due.
-        let newest = last_written.or_else(|| snapshots.range(..=offset).next_back().copied());
-        writer.set_snapshot_offset(newest.unwrap_or(0));
+        let replayed_from = snapshots.range(..=offset).next_back().copied().unwrap_or(0);
+        writer.set_snapshot_offset(last_written.unwrap_or(replayed_from));
+
+        self.gaps.record_replay_from(replayed_from);
+        if self.gaps.has_replayed_uncompared() {
+            self.try_mark_damaged_segments();
+        }
 
         self.set_damaged_ranges(damaged_ranges);
         // The state lacks the effects of the damaged batches, and must be rebuilt after their

@@ -51,7 +51,8 @@ pub enum ReadError {
     },
     #[error("the records are in remote storage")]
     Tiered,
-    /// The read would skip an offset gap before [`Log::compare_gaps_with_remote`] has run.
+    /// The read would skip an offset gap, or depend on the transaction markers in it, before
+    /// [`Log::compare_gaps_with_remote`] has run.
     #[error("the records may be in remote storage, whose metadata is not loaded yet")]
     RemoteUnknown,
     /// The read would have to skip the records from `first_offset` up to `next_offset`, which are
@@ -294,6 +295,9 @@ impl Log {
         };
         if offset >= bound_offset {
             return Ok(result);
+        }
+        if options.bound == ReadBound::LastStable && self.precedes_uncompared_gap(offset) {
+            return Err(ReadError::RemoteUnknown);
         }
 
         let Some((segments, span)) = self.locate_checked(options, bound_offset, &end)? else {

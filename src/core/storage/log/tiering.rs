@@ -117,7 +117,10 @@ impl Log {
             self.confirm_gap(gap)?;
         }
         self.suspect_missing_segments(&gaps);
-        self.gaps.clear_uncompared();
+
+        let _writer = self.lock_writer();
+        self.gaps.set_uncompared(Vec::new());
+        self.try_mark_damaged_segments();
         Ok(())
     }
 
@@ -135,9 +138,7 @@ impl Log {
     /// repair rebuilds that state. Without it, a transaction could stay open forever, or an aborted
     /// one could be indexed without its first records.
     fn must_be_repaired(&self, gap: &Range<i64>) -> bool {
-        // Recovery has replayed the unsynced segments, also across their gaps.
-        let replayed_from = self.damage.unsynced_offsets().start;
-        let was_replayed = gap.end > replayed_from.max(self.log_start_offset());
+        let was_replayed = gap.end > self.gaps.replayed_from().max(self.log_start_offset());
 
         was_replayed
             || self
@@ -202,6 +203,15 @@ impl Log {
         self.config.load().remote.is_some()
             && (self.gaps.overlaps_uncompared(&offsets)
                 || offsets.start < self.local_start_offset())
+    }
+
+    /// Returns whether an uncompared gap follows `offset`. It may have the marker of a transaction
+    /// at that offset, so reads with `read_committed` must wait.
+    ///
+    /// Call this before [`Log::damaged_ranges`]: the comparison confirms a gap before it clears it.
+    pub fn precedes_uncompared_gap(&self, offset: i64) -> bool {
+        // No comparison follows once tiered storage is disabled.
+        self.gaps.has_uncompared_after(offset) && self.config.load().remote.is_some()
     }
 
     /// Returns the segment that contains `offset`, or `None` if that is the active one. Blocks.

@@ -250,10 +250,6 @@ impl Log {
                 "aborting a transaction whose end is lost"
             );
 
-            // The result is ignored: the repair examines gaps only after startup, and this abort
-            // must precede the first append.
-            self.prepare_abort(producer.current_txn_start_offset);
-
             // The coordinator epoch is -1 if the partition has no marker of this producer yet.
             let marker = end_txn_marker(
                 EndTxn::Abort,

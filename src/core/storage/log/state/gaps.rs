@@ -18,6 +18,11 @@ pub(crate) struct Gaps {
     suspected: Mutex<Vec<Range<i64>>>,
     /// The gaps that are not compared with remote storage yet.
     uncompared: Mutex<Vec<Range<i64>>>,
+    /// End offset of the last uncompared gap, or 0. Reads check it without the lock.
+    uncompared_end: AtomicI64,
+    /// The lowest offset from which the producer state was rebuilt. It lacks the batches of the
+    /// later gaps.
+    replayed_from: AtomicI64,
     /// Offset below which the gaps have been suspected before a copy to remote storage.
     reported_end: AtomicI64,
     /// Whether segments were removed at unknown offsets of a compacted log.
@@ -31,6 +36,8 @@ impl Gaps {
         Self {
             suspected: Mutex::default(),
             uncompared: Mutex::default(),
+            uncompared_end: AtomicI64::new(0),
+            replayed_from: AtomicI64::new(i64::MAX),
             reported_end: AtomicI64::new(0),
             lacks_segments: AtomicBool::new(false),
             has_lost_end,
@@ -83,11 +90,29 @@ impl Gaps {
         self.uncompared.lock().iter().any(overlaps)
     }
 
-    pub fn set_uncompared(&self, gaps: Vec<Range<i64>>) {
-        *self.uncompared.lock() = gaps;
+    /// Returns whether an uncompared gap ends after `offset`.
+    pub fn has_uncompared_after(&self, offset: i64) -> bool {
+        offset < self.uncompared_end.load(Ordering::Acquire)
     }
 
-    pub fn clear_uncompared(&self) {
-        self.uncompared.lock().clear();
+    /// `gaps` must be in ascending order.
+    pub fn set_uncompared(&self, gaps: Vec<Range<i64>>) {
+        let mut uncompared = self.uncompared.lock();
+        let end = gaps.last().map_or(0, |gap| gap.end);
+        *uncompared = gaps;
+        self.uncompared_end.store(end, Ordering::Release);
+    }
+
+    pub fn replayed_from(&self) -> i64 {
+        self.replayed_from.load(Ordering::Acquire)
+    }
+
+    pub fn record_replay_from(&self, offset: i64) {
+        self.replayed_from.fetch_min(offset, Ordering::AcqRel);
+    }
+
+    /// Returns whether the producer state was rebuilt across an uncompared gap.
+    pub fn has_replayed_uncompared(&self) -> bool {
+        self.has_uncompared_after(self.replayed_from())
     }
 }

@@ -299,10 +299,12 @@ fn a_segment_that_is_removed_from_a_running_log_is_damage() {
     }
 }
 
-/// Opens a tiered log whose segments have indexes, after a crash.
+/// Opens a tiered log after a crash. Its segments have indexes and producer snapshots, as if they
+/// had been written before the gaps appeared.
 fn reopened_tiered(dir: &Path, recovery_point: i64) -> Arc<Log> {
     let config = super::tiering::tiered();
     open(dir, &config, Checkpointed::NOTHING).close().unwrap();
+    drop(fs::remove_file(dir.join("damaged-segments")));
     open(dir, &config, synced_to(recovery_point))
 }
 
@@ -337,20 +339,67 @@ fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_
     }
 }
 
+/// Returns a tiered log with the gap `2..6`, and without producer snapshots.
+fn gap_without_snapshots() -> tempfile::TempDir {
+    let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
+    reopened_tiered(dir.path(), 7).close().unwrap();
+    for snapshot in files(dir.path(), ".snapshot") {
+        fs::remove_file(snapshot).unwrap();
+    }
+    dir
+}
+
 #[test]
 fn a_gap_that_the_producer_state_lacks_is_repaired_despite_its_remote_copy() {
-    for recovery_point in [0, 1] {
-        let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
-        let log = reopened_tiered(dir.path(), recovery_point);
+    for (recovery_point, restarts) in [(0, 0), (7, 0), (0, 1), (7, 2)] {
+        let dir = gap_without_snapshots();
+        let start = |point| open(dir.path(), &super::tiering::tiered(), synced_to(point));
+
+        // The first start writes snapshots that lack the gap, and the later ones load them.
+        let mut log = start(recovery_point);
+        for _ in 0..restarts {
+            log.close().unwrap();
+            log = start(7);
+        }
 
         log.set_tiered_end(6, log.truncations());
         log.compare_gaps_with_remote(0).unwrap();
         assert_eq!(
             (log.local_start_offset(), damaged_offsets(&log)),
-            (0, vec![(2, 6)])
+            (0, vec![(2, 6)]),
+            "{recovery_point}, {restarts}"
         );
         assert!(log.damage.was_skipped());
     }
+}
+
+#[test]
+fn read_committed_waits_before_a_gap_whose_markers_are_unknown() {
+    for tiered_end in [0, 6] {
+        let dir = gap_without_snapshots();
+        let log = open(dir.path(), &super::tiering::tiered(), synced_to(7));
+        log.raise_high_watermark(7);
+
+        let read = |offset| log.read(&ReadOptions::new(offset, 1, ReadBound::LastStable));
+        assert!(matches!(read(0), Err(ReadError::RemoteUnknown)));
+        assert!(read(6).is_ok());
+
+        log.set_tiered_end(tiered_end, log.truncations());
+        log.compare_gaps_with_remote(0).unwrap();
+        let awaits_repair = tiered_end == 6;
+        assert_eq!(read(0).is_err(), awaits_repair);
+        assert_eq!(dir.path().join("damaged-segments").exists(), awaits_repair);
+    }
+}
+
+#[test]
+fn an_uncompared_gap_blocks_no_read_after_tiered_storage_is_disabled() {
+    let dir = directory(&[(0, &[0, 1]), (6, &[6])]);
+    let log = reopened_tiered(dir.path(), 7);
+    log.raise_high_watermark(7);
+
+    log.set_config(config(false));
+    assert_eq!(read_from(&log, 0, 1, ReadBound::LastStable).len(), 3);
 }
 
 #[test]

@@ -387,3 +387,71 @@ fn a_hole_with_too_few_offsets_for_its_markers_is_reported() {
         );
     }
 }
+
+/// Returns a log whose producer state was rebuilt without two damaged batches in different
+/// segments, and the bytes of the first one. That is a commit marker, whose producer has since
+/// aborted a transaction.
+fn with_abort_after_a_damaged_commit() -> (History, Vec<u8>) {
+    let mut history = History::new(600);
+    history.write(1);
+    history.end(1, EndTxn::Commit);
+    for _ in 0..10 {
+        history.write(2);
+        history.end(2, EndTxn::Commit);
+    }
+    history.bench.log.close().unwrap();
+
+    let segment = std::fs::read(history.bench.file(&format!("{:020}.log", 0))).unwrap();
+    let marker = segment[history.batches[1].positions.clone()].to_vec();
+    history.punch(1, 1).unwrap();
+    history.punch(10, 1).unwrap();
+    for snapshot in files(history.bench.dir.path(), ".snapshot") {
+        std::fs::remove_file(snapshot).unwrap();
+    }
+
+    history.bench.restart(Checkpointed {
+        clean_shutdown: true,
+        ..history.bench.known()
+    });
+    history.end(1, EndTxn::Abort);
+    (history, marker)
+}
+
+fn first_record_is_unreadable(log: &Log) -> bool {
+    log.raise_high_watermark(log.log_end_offset());
+    let read = log.read(&ReadOptions::new(0, 1, ReadBound::LastStable));
+    matches!(read, Err(ReadError::Corrupt { .. }))
+}
+
+#[test]
+fn an_abort_that_may_cover_a_committed_transaction_makes_consumers_wait() {
+    let (mut history, _) = with_abort_after_a_damaged_commit();
+    assert!(first_record_is_unreadable(&history.bench.log));
+
+    history.bench.restart_after_kill();
+    assert!(first_record_is_unreadable(&history.bench.log));
+}
+
+#[test]
+fn consumers_wait_after_a_restart_until_the_repair_has_corrected_the_abort() {
+    let (mut history, marker) = with_abort_after_a_damaged_commit();
+    let log = &history.bench.log;
+
+    // The index keeps the wrong entry, because another damaged range remains before its marker.
+    let mut rewrite = log.rewrite(0..2, 0).unwrap();
+    let end = rewrite.offsets().end;
+    rewrite.copy(0..1, false).unwrap();
+    let batch = batch::AnyBatch::parse(&marker).unwrap();
+    rewrite.append(&batch, &marker).unwrap();
+    rewrite.copy(2..end, false).unwrap();
+    rewrite.finish(false).unwrap();
+    assert!(first_record_is_unreadable(log));
+
+    history.bench.restart(Checkpointed::NOTHING);
+    assert!(first_record_is_unreadable(&history.bench.log));
+
+    for (offsets, _) in history.bench.log.segments_to_repair() {
+        drop_damage(&history.bench.log, offsets).unwrap();
+    }
+    assert!(consume(&history.bench.log).contains(&0));
+}
