@@ -329,8 +329,10 @@ def test_replayed_gap_that_the_store_has_too(ctx):
         file.unlink()
     node.start()
 
-    eventually(lambda: "--accept-loss" in health(cluster)[1], "the health check names the command")
-    code, output = ottla("repair", "t", "--accept-loss", "--yes", "-b", node.bootstrap)
+    report = ("repair", "t", "-b", node.bootstrap)
+    eventually(lambda: "--accept-loss" in ottla(*report)[1], "the report names the option")
+    expect(health(cluster)[0] != 0, "the health check fails")
+    code, output = ottla(*report, "--accept-loss", "--yes")
     expect_eq(code, 0, output)
     eventually(lambda: health(cluster)[0] == 0, "the cluster is healthy")
     expect_values(cluster, "t", values)
