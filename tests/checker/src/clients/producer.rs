@@ -207,7 +207,9 @@ impl Producer {
             (Outcome::Failed, None)
         };
 
-        if outcome == Outcome::Ok {
+        // A batch with an unknown outcome may be stored. If a zombie used its sequence number for
+        // other values, a leader that does not know of the fencing would acknowledge a duplicate.
+        if outcome != Outcome::Failed {
             *self.sequences.entry(partition).or_default() += i32::try_from(values.len())?;
         }
 
@@ -512,4 +514,31 @@ fn offset_commit_error(response: &TxnOffsetCommitResponse) -> i16 {
         .iter()
         .find_map(|topic| topic.partitions.first())
         .map_or(UNKNOWN_SERVER_ERROR, |partition| partition.error_code)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+    use crate::clients::run::Options;
+
+    #[tokio::test]
+    async fn a_zombie_does_not_reuse_the_sequence_of_a_batch_that_may_be_stored() {
+        // The broker closes the first connection without a response, and refuses the others.
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let bootstrap = format!("--bootstrap={}", listener.local_addr().unwrap());
+        std::thread::spawn(move || drop(listener.accept()));
+
+        let arguments = ["checker", &bootstrap, "--seconds=0", "--patience=0"];
+        let matches = Options::augment_args(Command::new("checker")).get_matches_from(arguments);
+        let shared = Shared::new(&Options::from_arg_matches(&matches).unwrap());
+        let mut producer = Producer::new(&shared, None, TxnProtocol::Since890);
+
+        let outcome = producer.send(None, 0, vec![1, 2], vec![]).await.unwrap();
+        assert_eq!(outcome, Outcome::Unknown);
+        assert_eq!(producer.zombie().sequences.get(&0), Some(&2));
+    }
 }
