@@ -309,8 +309,10 @@ def test_transaction_ends_in_a_gap_that_recovery_replays(ctx):
 
 
 def test_replayed_gap_that_the_store_has_too(ctx):
-    """The gap looks like a loss, and needs an operator."""
-    cluster = tiered_cluster(ctx)
+    """The gap looks like a loss, and needs an operator. Until then, `read_committed` cannot read
+    the earlier records either, although the log has no transactions.
+    """
+    cluster = tiered_cluster(ctx, 3)
     node, first_pass = cluster[1], ctx.work_dir / "first-pass"
     cluster.create("t", [1], **DELAYED)
     values = write_local_segments(cluster)
@@ -332,9 +334,13 @@ def test_replayed_gap_that_the_store_has_too(ctx):
     report = ("repair", "t", "-b", node.bootstrap)
     eventually(lambda: "--accept-loss" in ottla(*report)[1], "the report names the option")
     expect(health(cluster)[0] != 0, "the health check fails")
+    eventually(lambda: node.fetch("t", 0)["Records"], "read_uncommitted gets the first record")
+    expect(not node.fetch("t", 0, IsolationLevel=1)["Records"], "read_committed gets no record")
+
     code, output = ottla(*report, "--accept-loss", "--yes")
     expect_eq(code, 0, output)
     eventually(lambda: health(cluster)[0] == 0, "the cluster is healthy")
+    expect(node.fetch("t", 0, IsolationLevel=1)["Records"], "read_committed gets the first record")
     expect_values(cluster, "t", values)
 
 
