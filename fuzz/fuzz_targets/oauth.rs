@@ -14,6 +14,7 @@ use ottla_security::oauth::{signed, strimzi, unsigned};
 use ottla_security::sasl::bearer::ClientFirst;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 
+#[allow(dead_code, reason = "the target changes no DER")]
 #[path = "../changes.rs"]
 mod changes;
 
