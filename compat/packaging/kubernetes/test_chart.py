@@ -675,13 +675,16 @@ def test_secret_provider(release):
     permission, the pod's status has the reason.
     """
     release.secret("settings", {"rack": "from-secret"})
+    # The chart mounts the token of the service account only for racks.
     release.deploy(brokers=1, rack={"enabled": True})
     release.kubectl("create", "configmap", "settings", "--from-literal=rack=from-map")
+    rack = f"${{s:{release.namespace}/settings:r*}}-${{m:settings:rack}}"
     variables = {
         "KAFKA_CONFIG_PROVIDERS": "s,m",
         "KAFKA_CONFIG_PROVIDERS_S_CLASS": "io.strimzi.kafka.KubernetesSecretConfigProvider",
         "KAFKA_CONFIG_PROVIDERS_M_CLASS": "io.strimzi.kafka.KubernetesConfigMapConfigProvider",
-        "KAFKA_BROKER_RACK": f"${{s:{release.namespace}/settings:r*}}-${{m:settings:rack}}",
+        # The chart sets the rack in this variable, which overrides KAFKA_BROKER_RACK.
+        "OTTLA_PROPERTIES": f"broker.rack={rack}",
     }
     release.kubectl(
         "set", "env", "statefulset/ottla", *(f"{name}={value}" for name, value in variables.items())
