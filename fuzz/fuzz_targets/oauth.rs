@@ -14,7 +14,7 @@ use ottla_security::oauth::{signed, strimzi, unsigned};
 use ottla_security::sasl::bearer::ClientFirst;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 
-#[allow(dead_code, reason = "the target changes no DER")]
+#[allow(dead_code, reason = "this target does not mutate DER structures")]
 #[path = "../changes.rs"]
 mod changes;
 

@@ -6,7 +6,7 @@ use ottla_security::sasl::plain::Users;
 use ottla_security::sasl::scram::ClientFirst;
 use ottla_security::scram::{Credential, Mechanism};
 
-#[allow(dead_code, reason = "the target changes no DER")]
+#[allow(dead_code, reason = "this target does not mutate DER structures")]
 #[path = "../changes.rs"]
 mod changes;
 

@@ -675,7 +675,7 @@ def test_secret_provider(release):
     permission, the pod's status has the reason.
     """
     release.secret("settings", {"rack": "from-secret"})
-    # The chart mounts the token of the service account only for racks.
+    # The chart mounts the service account token only if `rack` is enabled.
     release.deploy(brokers=1, rack={"enabled": True})
     release.kubectl("create", "configmap", "settings", "--from-literal=rack=from-map")
     rack = f"${{s:{release.namespace}/settings:r*}}-${{m:settings:rack}}"
