@@ -20,8 +20,10 @@ METADATA = "__cluster_metadata"
 
 
 def lose_batch(node, topic, index):
-    """Replaces a batch with zeros, like a power failure that has not written its page."""
-    (segment,) = node.segments(topic)
+    """Replaces a batch of the first segment with zeros, like a power failure that has not written
+    its page.
+    """
+    segment = min(node.segments(topic))
     data = segment.read_bytes()
     batch = list(text_batches.decode(data))[index]
     segment.write_bytes(
@@ -128,6 +130,30 @@ def test_holes_in_all_replicas(ctx):
     cluster.wait_for("t", isr=[1, 2])
     cluster.write("t", "new")
     cluster.expect_values("t", [*numbered(15), *numbered(20)[16:], "new"])
+
+
+@pytest.mark.ottla
+@pytest.mark.ci
+def test_retry_of_batch_in_hole(ctx):
+    """The retry of a batch that a power failure has lost is stored, although the producer snapshot
+    of the next segment lists that batch.
+    """
+    # A checkpoint of the recovery point would show that the first segment was synced.
+    cluster = ProductionCluster(ctx, 2, settings={"log.initial.task.delay.ms": 3_600_000})
+    # The first segment has room for two batches.
+    cluster.create("t", [1, 2], min_insync_replicas=2, internal_segment_bytes=180)
+    batch = text_batches.encode(["retried"], (7, 0), 0)
+    cluster.write("t", "first")
+    cluster.append("t", batch)
+    cluster.write("t", "last")
+    assert [len(broker.segments("t")) for broker in cluster.brokers] == [2, 2]
+
+    cut_power_with_holes(cluster, 1)
+    cluster.wait_for("t", isr=[1, 2])
+    cluster.expect_values("t", ["first", "last"])
+
+    assert cluster.append("t", batch) == 3
+    cluster.expect_values("t", ["first", "last", "retried"])
 
 
 @pytest.mark.ottla
