@@ -53,7 +53,7 @@ pub struct Written {
     pub previous_epoch: Option<i32>,
     /// The leader had applied the metadata at least up to this offset.
     pub metadata_offset: i64,
-    /// The nodes that have ever stored the batch.
+    /// The nodes that have ever stored the batch, or its replacement after a loss.
     pub copies: BTreeSet<i32>,
 }
 

@@ -93,6 +93,10 @@ impl History {
             return self.check_leader_append(world, brokers, log, batch);
         }
         if self.is_dropped(header) {
+            // Offsets that were dropped before their commit are committed with their replacement.
+            if let Some(written) = self.written.get_mut(&key) {
+                written.copies.insert(log.node);
+            }
             return Ok(());
         }
 
