@@ -168,6 +168,13 @@ impl ProducerEntry {
         );
     }
 
+    /// Forgets the selected batches.
+    pub(super) fn remove_batches(&mut self, is_selected: impl Fn(&BatchMark) -> bool) {
+        let before = self.batches.iter().take(usize::from(self.batches_before));
+        self.batches_before = before.filter(|batch| !is_selected(batch)).count() as u8;
+        self.batches.retain(|batch| !is_selected(batch));
+    }
+
     /// Returns whether data with this epoch continues an open transaction.
     pub(super) fn has_open_transaction(&self, epoch: i16) -> bool {
         self.txn_first_offset.is_some() && self.epoch == epoch

@@ -22,6 +22,7 @@ mod snapshot;
 mod verification;
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 pub use entry::{AppendOrigin, BatchMark, Marker, ProducerEntry};
 pub use error::ProducerError;
@@ -31,6 +32,7 @@ pub use verification::{TransactionStart, VerificationGuard};
 
 use crate::batch::BatchHeader;
 use crate::batch::control::EndTxn;
+use crate::batch::header::NO_LEADER_EPOCH;
 use crate::txn_index::AbortedTxn;
 
 /// The producers of a partition and their transactions.
@@ -228,6 +230,34 @@ impl ProducerState {
                 self.ongoing.insert(first_offset, entry.producer_id);
             }
             self.entries.insert(entry.producer_id, entry.clone());
+        }
+    }
+
+    /// Forgets the batches that end at `dropped` offsets, so that their retries are no duplicates.
+    /// Epochs and transactions do not change.
+    ///
+    /// A snapshot has only the last batch of each producer. If no batch is left, the sequence
+    /// therefore continues after the last one in `replayed`, a state without the dropped batches.
+    pub(crate) fn forget_batches(&mut self, dropped: &[Range<i64>], replayed: &Self) {
+        let is_dropped = |batch: &BatchMark| {
+            let mut ranges = dropped.iter();
+            ranges.any(|offsets| offsets.contains(&batch.last_offset))
+        };
+
+        for entry in self.entries.values_mut() {
+            let Some(last) = entry.last_batch().copied() else {
+                continue;
+            };
+            entry.remove_batches(is_dropped);
+
+            if entry.last_batch().is_none()
+                && let Some(earlier) = replayed.get(entry.producer_id)
+                && earlier.epoch == entry.epoch
+                && let Some(&previous) = earlier.last_batch()
+                && previous.last_offset < last.last_offset
+            {
+                entry.push(previous, NO_LEADER_EPOCH);
+            }
         }
     }
 

@@ -748,6 +748,10 @@ impl Partition {
         if log.high_watermark() <= appended.last_offset {
             return Ok(false);
         }
+        if log.has_dropped(appended) {
+            // As after a truncation, the producer must send the records again.
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         if leadership.is_only_replica {
             return Ok(true);
         }

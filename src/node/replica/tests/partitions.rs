@@ -149,6 +149,33 @@ fn acks_all_needs_enough_replicas() {
 }
 
 #[test]
+fn records_that_a_repair_drops_before_their_commit_are_not_acknowledged() {
+    let mut node = TestNode::new(1);
+    node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID, 2])]);
+    let led = node.partition(0);
+    let append = || {
+        led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
+            .unwrap()
+    };
+    let dropped = append();
+    assert!(node.damage_log(30));
+
+    let log = led.log();
+    log.rescan(0).unwrap();
+    let mut rewrite = log.rewrite(0..1, 0).unwrap();
+    rewrite.append_lost(0..1, i32::MAX).unwrap();
+    rewrite.finish(false).unwrap();
+
+    let later = append();
+    fetched(&led, 2, 2).unwrap();
+    assert_eq!(
+        led.is_committed(&dropped),
+        Err(ErrorCode::NotLeaderOrFollower)
+    );
+    assert_eq!(led.is_committed(&later), Ok(true));
+}
+
+#[test]
 fn overwritten_records_are_not_acknowledged() {
     let mut node = TestNode::new(1);
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID, 2])]);

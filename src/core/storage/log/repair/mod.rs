@@ -24,6 +24,7 @@
 #![deny(clippy::indexing_slicing)]
 
 mod lost;
+mod uncommitted;
 
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
@@ -83,6 +84,8 @@ pub struct Rewrite<'a> {
     producers: ProducerState,
     /// Transactions that a marker in a damaged range aborts.
     restored_aborts: Vec<AbortedTxn>,
+    /// Damaged offsets at or above the high watermark that have no records any more.
+    dropped_uncommitted: Vec<Range<i64>>,
     /// The leader epochs of the batches.
     epochs: Vec<EpochStart>,
     /// Whether the epoch of a batch differs from the leader epoch cache.
@@ -159,6 +162,7 @@ impl Log {
             copied_bytes: 0,
             producers,
             restored_aborts: Vec::new(),
+            dropped_uncommitted: Vec::new(),
             epochs: Vec::new(),
             has_unknown_epoch: false,
             now_ms,
@@ -395,6 +399,7 @@ impl Rewrite<'_> {
             return Ok(());
         };
         self.record_epoch(header);
+        self.record_if_dropped_uncommitted(batch, header);
 
         match apply_batch(&mut self.producers, header, bytes) {
             Some(aborted) => self.record_abort(aborted),
@@ -574,6 +579,8 @@ impl Rewrite<'_> {
         // The new segments may lack markers below the log start offset. A crash must not lower it,
         // or their transactions would be open again.
         log.lower_checkpoints(&*self.lock_unchanged()?)?;
+
+        self.forget_dropped_uncommitted()?;
 
         // The segments are replaced last. After a crash, the damage is then still there, and the
         // whole repair is repeated.

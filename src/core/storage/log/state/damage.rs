@@ -23,6 +23,9 @@ pub(crate) struct Damage {
     ranges: ArcSwap<Vec<DamagedRange>>,
     /// Whether a rebuild of the producer state has skipped damaged batches.
     was_skipped: AtomicBool,
+    /// Offsets that a repair has dropped before they were committed, with the latest leader epoch
+    /// at that time. After a truncation, a later epoch can assign them again.
+    dropped: ArcSwap<Vec<(Range<i64>, i32)>>,
 
     /// Offsets that were not known to be synced at this start.
     unsynced_offsets: Range<i64>,
@@ -45,6 +48,7 @@ impl Damage {
         Self {
             ranges: ArcSwap::from_pointee(ranges),
             was_skipped: AtomicBool::new(was_skipped),
+            dropped: ArcSwap::default(),
             unsynced_offsets,
             unsynced_ranges: Mutex::default(),
             unchecked_end: AtomicI64::new(unchecked_end),
@@ -114,6 +118,22 @@ impl Damage {
     /// Clears [`Self::was_skipped`] after a repair has rebuilt the producer state and the indexes.
     pub fn clear_skipped(&self) {
         self.was_skipped.store(false, Ordering::Release);
+    }
+
+    /// Records that uncommitted offsets are dropped. Requires the lock of the log.
+    pub fn record_dropped(&self, ranges: &[Range<i64>], leader_epoch: i32) {
+        let mut dropped = self.dropped.load().to_vec();
+        dropped.extend(ranges.iter().map(|offsets| (offsets.clone(), leader_epoch)));
+        self.dropped.store(Arc::new(dropped));
+    }
+
+    /// Returns whether the record that was at `offset` in a leader epoch is dropped.
+    #[inline]
+    pub fn has_dropped(&self, offset: i64, leader_epoch: i32) -> bool {
+        let dropped = self.dropped.load();
+        dropped
+            .iter()
+            .any(|(offsets, epoch)| offsets.contains(&offset) && leader_epoch <= *epoch)
     }
 
     /// Returns the offsets that were not known to be synced at this start.

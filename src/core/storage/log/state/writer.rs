@@ -9,7 +9,7 @@
 //!   behind it must fail in the same way.
 
 use std::collections::HashMap;
-use std::ops::DerefMut;
+use std::ops::{DerefMut, Range};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -187,6 +187,11 @@ impl Writer {
     /// Ends the open transactions for whose producer id and first offset `is_retained` is false.
     pub fn retain_transactions(&mut self, is_retained: impl Fn(i64, i64) -> bool) {
         self.producers.retain_transactions(is_retained);
+    }
+
+    /// See [`ProducerState::forget_batches`].
+    pub fn forget_batches(&mut self, dropped: &[Range<i64>], replayed: &ProducerState) {
+        self.producers.forget_batches(dropped, replayed);
     }
 
     /// Removes expired verifications, failed writes and producers. Returns the number of removed

@@ -441,6 +441,68 @@ fn a_repair_keeps_the_producers_whose_batches_are_deleted() {
     assert!(resent.duplicate);
 }
 
+/// Returns a log that has dropped the second batch of producer 7, after a clean restart.
+fn with_dropped_batch(is_committed: bool) -> Bench {
+    let mut bench = Bench::new(LogConfig::default());
+    data(&bench, 7, 0, 0, &["first"], false).unwrap();
+    let position = bench.log.size_bytes() as usize;
+
+    let second = built(idempotent(7, 0, 1), 1000, &["second"]);
+    produce(&bench.log, second, 0).unwrap();
+    if is_committed {
+        bench.log.raise_high_watermark(2);
+    }
+
+    restart_with_damage(&mut bench, 0, "log", |bytes| bytes[position..].fill(0));
+    drop_damage(&bench.log, 0..2).unwrap();
+    bench
+}
+
+#[test]
+fn the_retry_of_a_dropped_uncommitted_batch_is_stored() {
+    for restart in [|_: &mut Bench| {}, Bench::restart_after_kill] {
+        let mut bench = with_dropped_batch(false);
+        bench.log.flush().unwrap();
+        restart(&mut bench);
+
+        let retry = data(&bench, 7, 0, 1, &["second"], false).unwrap();
+        assert_eq!((retry.duplicate, retry.first_offset), (false, 2));
+    }
+}
+
+#[test]
+fn a_producer_continues_after_its_committed_batch_is_dropped() {
+    let bench = with_dropped_batch(true);
+
+    let next = data(&bench, 7, 0, 2, &["third"], false).unwrap();
+    assert_eq!(next.first_offset, 2);
+}
+
+/// The batch may have been committed after the last checkpoint of the high watermark.
+#[test]
+fn the_next_sequence_number_after_a_dropped_uncommitted_batch_is_refused() {
+    let bench = with_dropped_batch(false);
+
+    let next = data(&bench, 7, 0, 2, &["third"], false);
+    assert!(matches!(next, Err(AppendError::OutOfOrderSequence(_))));
+}
+
+#[test]
+fn a_replica_that_copies_the_replacement_of_an_uncommitted_batch_forgets_it() {
+    let bench = Bench::new(LogConfig::default());
+    let appended = produce(&bench.log, built(idempotent(7, 0, 0), 1000, &["value"]), 0).unwrap();
+    mutate(&bench, 0, |bytes| bytes[70] ^= 1);
+    bench.log.rescan(0).unwrap();
+
+    let mut rewrite = bench.log.rewrite(0..1, 0).unwrap();
+    rewrite.append_empty_in_epoch(0..1, 0).unwrap();
+    rewrite.finish(false).unwrap();
+
+    let retry = data(&bench, 7, 0, 0, &["value"], false).unwrap();
+    assert!(bench.log.has_dropped(&appended));
+    assert!(!retry.duplicate && !bench.log.has_dropped(&retry));
+}
+
 #[test]
 fn a_batch_beyond_the_offset_span_of_a_segment_starts_a_new_one() {
     let batch_at = |base_offset| {
