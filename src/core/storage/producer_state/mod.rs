@@ -233,8 +233,8 @@ impl ProducerState {
         }
     }
 
-    /// Forgets the batches that end at `dropped` offsets, so that their retries are no duplicates.
-    /// Epochs and transactions do not change.
+    /// Forgets the batches that end at `dropped` offsets, so that a retry is not treated as a
+    /// duplicate. Producer epochs and transactions do not change.
     ///
     /// A snapshot has only the last batch of each producer. If no batch is left, the sequence
     /// therefore continues after the last one in `replayed`, a state without the dropped batches.

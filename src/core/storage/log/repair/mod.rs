@@ -84,7 +84,7 @@ pub struct Rewrite<'a> {
     producers: ProducerState,
     /// Transactions that a marker in a damaged range aborts.
     restored_aborts: Vec<AbortedTxn>,
-    /// Damaged offsets at or above the high watermark that have no records any more.
+    /// Offsets at or above the high watermark whose lost records this rewrite has replaced.
     dropped_uncommitted: Vec<Range<i64>>,
     /// The leader epochs of the batches.
     epochs: Vec<EpochStart>,

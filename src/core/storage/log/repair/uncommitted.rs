@@ -1,8 +1,8 @@
 //! Batches that a repair drops before they are committed.
 //!
-//! The followers fetch their replacement, so the high watermark passes their offsets. That must
-//! acknowledge neither the request that has appended such a batch, nor its retry: fewer than
-//! `min.insync.replicas` replicas have ever stored it.
+//! A repair replaces lost records by empty batches and transaction markers. Once the followers have
+//! fetched these, the high watermark passes the lost offsets. The leader must then acknowledge
+//! neither the original request nor its retry, because the batch itself was never committed.
 //!
 //! A committed batch stays in the producer state. Its producer has probably received the response,
 //! and continues with the next sequence number.
@@ -28,6 +28,9 @@ impl Log {
 impl Rewrite<'_> {
     /// Records the offsets of an appended batch if it replaces uncommitted records. The replacement
     /// may have been built here, or fetched from another replica.
+    ///
+    /// A marker that the repair restores looks like a replacement, and counts as one. A pending
+    /// request for it fails, and the transaction coordinator sends it again.
     pub(super) fn record_if_dropped_uncommitted(&mut self, batch: &AnyBatch, header: &BatchHeader) {
         if !batch.replaces_lost_records() && !header.is_control() {
             return;
@@ -43,7 +46,7 @@ impl Rewrite<'_> {
     }
 
     /// Removes the dropped batches from the producer state and its snapshots, and publishes them
-    /// for [`Log::has_dropped`]. Must precede the swap. Blocks.
+    /// for [`Log::has_dropped`]. Call it before the segments are replaced. Blocks.
     ///
     /// A replay would also remove them, but would lose the outcomes of the transactions in other
     /// damaged segments.
